@@ -391,7 +391,7 @@ class LocalEngine(Protocol):
         """
         ...
 
-    async def load_images(self, archive: AsyncIterator[bytes]) -> None:
+    async def load_images(self, archive: AsyncIterator[bytes], *, sets_tags: bool) -> None:
         """Loads the images of an archive, as ``POST /images/load`` does.
 
         Raises:

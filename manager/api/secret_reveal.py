@@ -1,7 +1,5 @@
 """``GET /swarmd/secrets/{id}/value``: the value of a generated secret, for administrators."""
 
-import asyncio
-
 from aiohttp import web
 
 from common.access.audit import audit_detail, audit_object
@@ -35,8 +33,7 @@ class SecretReveal:
         return response
 
     async def _state_in_backup(self, request: web.Request, state: State) -> State:
-        from manager.api.snapshots import read_saved  # noqa: PLC0415 - only with backups
-        from manager.api.swarm_restore import download_state  # noqa: PLC0415 - likewise
+        from manager.api.backup_files import read_state  # noqa: PLC0415 - only with backups
         from manager.data.backups.records import find_backup  # noqa: PLC0415 - likewise
         from manager.data.backups.schedule import require_config  # noqa: PLC0415 - likewise
 
@@ -45,5 +42,4 @@ class SecretReveal:
         if not backup.is_restorable:
             raise ConflictError(f"backup {backup.id} is {backup.outcome.value}, and cannot be read")
         storage = await manager_of(self._node).open_storage(state, config.spec)
-        file = await download_state(storage.repository(), backup.state_snapshot_id)
-        return await asyncio.to_thread(read_saved, file)
+        return await read_state(storage.repository(), backup.state_snapshot_id)

@@ -5,11 +5,10 @@ can simply be repeated; afterwards the leader restores the volumes (``manager.da
 """
 
 import asyncio
-import io
 import json
 import random  # noqa: TID251 - only named as a type
 import tempfile
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -18,28 +17,23 @@ from typing import Any, Final
 from aiohttp import web
 
 from common.access.audit import audit_object, audit_outcome
-from common.aio.gather import gather_all, run_alongside
+from common.aio.gather import run_alongside
 from common.engine_api.http import read_json
 from common.engine_api.streaming import while_connected
 from common.errors import (
     InvalidInputError,
     NotFoundError,
     SwarmdError,
-    TooLargeError,
 )
 from common.ids import id_source
-from common.model.backup import ImageBackup
 from common.model.cluster import Cluster
 from common.model.engine_json import parse
 from common.pki.tokens import new_token
 from common.restic.client import Restic, Snapshot
-from common.restic.errors import Failure, ResticError
 from common.restic.layout import parse_password, state_repository
 from common.restic.manifest import (
-    IMAGE_FILE,
     MANIFEST_FILE,
     MANIFEST_TAG,
-    STATE_FILE,
     Manifest,
     backup_tag,
     manifest_rank,
@@ -48,14 +42,14 @@ from common.restic.manifest import (
 from common.restic.storage import parse_location
 from common.specs.raw import body_object
 from common.system.clock import Clock
+from manager.api.backup_files import load_image, read_state
 from manager.api.interfaces import InitRequest, LocalEngine, LocalState, SavedState, SwarmNode
 from manager.api.manager_access import swarm_exists
 from manager.api.parse.cluster_spec import parse_init_request
 from manager.api.restores import parse_decisions
-from manager.api.snapshots import SAVED_BYTES_MAX, read_saved, saved_state
+from manager.api.snapshots import saved_state
 from manager.cluster.clock.clocks import SwarmClock
 from manager.cluster.node_ca.removed_nodes import with_removed_node
-from manager.data.backups.interfaces import Repository
 from manager.data.backups.records import LATEST, record_of
 from manager.data.restores.requests import Decisions
 from manager.data.restores.swarm_state import SwarmSource, restored_objects, swarm_warnings
@@ -64,8 +58,6 @@ from manager.store.state import State
 
 KEEPALIVE_SECONDS: Final = 5.0
 """The client hears from the node at least this often."""
-CHUNKS_BUFFERED_MAX: Final = 16
-_PERMANENT: Final = (Failure.DAMAGED, Failure.NO_SNAPSHOT)
 Send = Callable[[dict[str, Any]], Awaitable[None]]
 
 
@@ -131,8 +123,7 @@ class SwarmRestore:
         (manifest, snapshot_id), (init, decisions) = found, wanted
         started = _moment(manifest.started_at + manifest.calendar_offset_seconds)
         await send({"Status": f"Restoring backup {manifest.id} of {started} ({manifest.outcome})"})
-        file = await download_state(restic, manifest.state_snapshot_id)
-        state = await asyncio.to_thread(read_saved, file)
+        state = await read_state(restic, manifest.state_snapshot_id)
         cluster = state.cluster()
         if cluster is None or cluster.id != manifest.swarm_id:
             raise InvalidInputError("the backup is damaged: its state is that of another swarm")
@@ -149,7 +140,7 @@ class SwarmRestore:
             name = image.shown_name
             if not image.error:
                 await send({"Status": f"Loading image {name} ({number}/{len(manifest.images)})"})
-            if why := image.error or await self._load(restic, image):
+            if why := image.error or await load_image(restic, image, self._engine):
                 await send({"MissingImage": name, "Reason": why})
                 missing.append(image)
         if missing:
@@ -164,28 +155,6 @@ class SwarmRestore:
             index=state.index, epoch=state.epoch, objects=objects, requests=(), answers=()
         )
         return saved_state(state, lambda: pack_snapshot(copies))
-
-    async def _load(self, restic: Restic, image: ImageBackup) -> str:
-        """Returns why the backup's copy is unusable: one image must not prevent the restore of all else."""
-        queue: asyncio.Queue[bytes] = asyncio.Queue(CHUNKS_BUFFERED_MAX)
-
-        async def download() -> None:
-            await restic.dump(image.snapshot_id, IMAGE_FILE, queue.put)
-            await queue.put(b"")
-
-        async def chunks() -> AsyncIterator[bytes]:
-            while chunk := await queue.get():
-                yield chunk
-
-        try:
-            await gather_all([download(), self._engine.load_images(chunks())])
-        except InvalidInputError as error:
-            return str(error)
-        except ResticError as error:
-            if error.failure not in _PERMANENT:
-                raise
-            return str(error)
-        return ""
 
 
 def _without_lost_nodes(cluster: Cluster, state: State, now: float) -> Cluster:
@@ -222,15 +191,3 @@ def _moment(seconds: float) -> str:
 def _backup_id(snapshot: Snapshot) -> str:
     prefix = backup_tag("")
     return next((tag.removeprefix(prefix) for tag in snapshot.tags if tag.startswith(prefix)), "")
-
-
-async def download_state(repository: Repository, snapshot_id: str) -> io.BytesIO:
-    """Reads the state of a backup into memory: it has every secret of the swarm."""
-    file = io.BytesIO()
-
-    async def write(data: bytes) -> None:
-        if file.tell() + file.write(data) > SAVED_BYTES_MAX:
-            raise TooLargeError(f"the saved cluster is too large: over {SAVED_BYTES_MAX} bytes")
-
-    await repository.dump(snapshot_id, STATE_FILE, write)
-    return file

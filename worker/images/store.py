@@ -4,7 +4,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import MappingProxyType
 from typing import IO, Any
@@ -109,7 +109,11 @@ class ImageStore:
         image_event(self._events, action, image_id, labels, name=name, **attributes)
 
     async def load(
-        self, chunks: AsyncIterator[bytes], platforms: Sequence[Platform] = ()
+        self,
+        chunks: AsyncIterator[bytes],
+        platforms: Sequence[Platform] = (),
+        *,
+        sets_tags: bool = True,
     ) -> Sequence[ArchivedImage]:
         """Takes the images of a ``docker save`` or OCI archive, or those for ``platforms``; all of them or none.
 
@@ -121,6 +125,8 @@ class ImageStore:
             archive = await self._spooled(chunks, workspace)
             async with self._reading:
                 images = await in_thread(self.read_archive, archive, platforms)
+                if not sets_tags:
+                    images = [replace(image, names=()) for image in images]
                 async with self._here(images) as blobs:
                     await self._unpack_all(workspace, archive, images, blobs)
                     new = await in_thread(lambda: {it.id: _new_image(it, blobs) for it in images})

@@ -130,9 +130,9 @@ class WorkerApi:
             insecure_registries=options.registries.insecure_registries,
         )
 
-    async def load_images(self, archive: AsyncIterator[bytes]) -> None:
+    async def load_images(self, archive: AsyncIterator[bytes], *, sets_tags: bool) -> None:
         """Loads the images of an archive."""
-        await self._images.store.load(archive)
+        await self._images.store.load(archive, sets_tags=sets_tags)
 
 
 def _frees_space(endpoint: Endpoint) -> bool:

@@ -2,11 +2,11 @@
 
 import hashlib
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from common.encoding.codec import encode
-from common.errors import ConflictError, InvalidInputError
+from common.errors import ConflictError, InvalidInputError, TooLargeError
 from common.model.clone import Capture, Clone
 from common.model.config import Config
 from common.model.network import Network
@@ -39,8 +39,29 @@ from manager.volumes.inventory import Inventory
 
 Object = Network | Secret | Config
 OBJECTS_PER_ENTRY_MAX: Final = 50
+REMOVED_BYTES_MAX: Final = 2 * 1024 * 1024
+"""Of ``Capture.removed_originals``, which share a Raft entry with the specs and the volumes."""
 _DEFAULT: Final = "default"
 """In ``Capture.object_ids``: the default network, if the source has none to copy."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SourceRelease:
+    """The services that a clone gets, as its source has or had them."""
+
+    state: State
+    """It has their objects and volumes: the present state, or that of a backup."""
+    members: tuple[Member, ...]
+    completed: tuple[str, ...]
+    """The names of the members that do not run again."""
+    number: int
+    is_earlier: bool = False
+    warnings: tuple[str, ...] = ()
+
+    @property
+    def specs(self) -> list[ServiceSpec]:
+        """The specs of the members; raises ``InvalidInputError`` if one was too large to be saved."""
+        return [_spec_of(member) for member in self.members]
 
 
 class Captured(NamedTuple):
@@ -80,30 +101,36 @@ def source_digest(state: State, source: str) -> str:
 # ------------------------------------------------------------------------------------- the request
 
 
-def source_members(state: State, source: str) -> tuple[Member, ...]:
-    """What the source runs: of a service whose update has not succeeded, the last good revision.
+def release_of(state: State, source: str) -> SourceRelease:
+    """What the source runs: of a service whose update has not succeeded, the last good revision."""
+    members, history = saved(state, services_of(state, source)), history_of(state, source)
+    return SourceRelease(
+        state=state,
+        members=members,
+        completed=tuple(member.name for member in members if _is_complete(state, member)),
+        number=history[-1].number if history else 0,
+    )
 
-    Raises:
-        InvalidInputError: a copy of it would not be confined.
-    """
-    members = saved(state, services_of(state, source))
-    specs = [_spec_of(one) for one in members]
-    networks = (one.spec for one in _originals(state, source, specs) if isinstance(one, Network))
+
+def check_is_confined(state: State, source: str, release: SourceRelease) -> None:
+    """Raises ``InvalidInputError`` if a copy of the release would not be confined."""
+    specs, originals = release.specs, _originals(state, source, release)
+    networks = (item.spec for item in originals if isinstance(item, Network))
     found = [text for spec in specs for text in clone_refusals.refusals(spec)]
     found += (text for spec in networks for text in clone_refusals.network_refusals(spec))
     clone_refusals.raise_refusals(source, found)
-    return members
 
 
-def captured(state: State, clone: Clone, members: tuple[Member, ...], new_id: NewId) -> Captured:
+def captured(state: State, clone: Clone, release: SourceRelease, new_id: NewId) -> Captured:
     """The source's members with the specs of the clone, and ids for the objects that these need.
 
     Raises:
         InvalidInputError: a name gets too long, or two get the same.
-        ConflictError: a name is taken.
+        ConflictError: a name is taken, or an object of an earlier release is gone.
+        TooLargeError: too much of it is only in a backup.
     """
-    naming, specs = Naming(clone.source, clone.name), [_spec_of(one) for one in members]
-    originals = _originals(state, clone.source, specs)
+    naming, members, specs = Naming(clone.source, clone.name), release.members, release.specs
+    originals = _originals(state, clone.source, release)
     ids = {one.id: new_id() for one in originals}
     networks = {one.id: one.spec.name for one in originals if isinstance(one, Network)}
     defaults = (
@@ -134,9 +161,37 @@ def captured(state: State, clone: Clone, members: tuple[Member, ...], new_id: Ne
             _member(clone, member, one.spec) for member, one in zip(members, cloned, strict=True)
         ),
         object_ids=ids,
-        completed=tuple(naming.of(one.name) for one in members if _is_complete(state, one)),
+        completed=tuple(map(naming.of, release.completed)),
     )
+    if release.is_earlier:
+        capture = _as_earlier(state, capture, originals)
     return Captured(capture, tuple(text for one in cloned for text in one.warnings))
+
+
+def _as_earlier(state: State, capture: Capture, originals: list[Object]) -> Capture:
+    """Adds the originals that the swarm no longer has, not even under a new id."""
+    ids, removed = dict(capture.object_ids), list[Object]()
+    for item in originals:
+        if item.id in state.table(type(item)):
+            continue
+        holder = state.name_holder(type(item), item.spec.name)
+        if holder is not None and holder.spec == item.spec:
+            ids[holder.id] = ids.pop(item.id)
+        else:
+            removed.append(item)
+    if sum(len(encode(item)) for item in removed) > REMOVED_BYTES_MAX:
+        raise TooLargeError(
+            f"over {REMOVED_BYTES_MAX >> 20} MiB of its secrets, configs and shipped files have been removed",
+            hint="deploy these files again first",
+        )
+    return replace(
+        capture,
+        object_ids=ids,
+        is_earlier=True,
+        networks=tuple(item for item in removed if isinstance(item, Network)),
+        secrets=tuple(item for item in removed if isinstance(item, Secret)),
+        configs=tuple(item for item in removed if isinstance(item, Config)),
+    )
 
 
 def _spec_of(member: Member) -> ServiceSpec:
@@ -147,11 +202,21 @@ def _spec_of(member: Member) -> ServiceSpec:
     return member.spec
 
 
-def _originals(state: State, source: str, specs: list[ServiceSpec]) -> list[Object]:
-    """The stack's objects that are in use, and its generated secrets, which belong to its data."""
-    used = {key for spec in specs for _, key, _ in objects_of(spec)}
-    own = objects_of_stack(state, source)
-    return [one for one in own if one.id in used or is_generated(one)]
+def _originals(state: State, source: str, release: SourceRelease) -> list[Object]:
+    """The stack's objects that are in use, and its generated secrets, which belong to its data.
+
+    An external secret or config is shared, unless only a backup still has it.
+    """
+    used = {key: (kind, name) for spec in release.specs for kind, key, name in objects_of(spec)}
+    own = objects_of_stack(release.state, source)
+    found = {item.id: item for item in own if item.id in used or is_generated(item)}
+    for key, (kind, name) in used.items() if release.is_earlier else ():
+        if kind != "network" and key not in state.secrets and key not in state.configs:
+            item = release.state.secrets.get(key) or release.state.configs.get(key)
+            if item is None:
+                raise ConflictError(f"its {kind} {name} has been removed")
+            found[key] = item
+    return [*found.values()]
 
 
 def is_generated(item: Object) -> bool:
@@ -229,7 +294,8 @@ def creations(state: State, clone: Clone, ids: Mapping[str, str]) -> list[Change
     Raises:
         ConflictError: an original is gone, or another object has taken the name of its copy.
     """
-    present = {one.id: one for one in all_objects(state)}
+    removed = clone.capture.removed_originals if clone.capture else ()
+    present = {item.id: item for item in (*removed, *all_objects(state))}
     missing = [(old, new) for old, new in ids.items() if new not in present]
     changes: list[Change] = []
     size = 0

@@ -46,7 +46,7 @@ def find(state: State, clone_id: str) -> Clone:
 def started(
     state: State,
     draft: Clone,
-    backup: volumes.FromBackup | None,
+    origin: volumes.Origin | None,
     now: float,
     new_id: NewId,
     *,
@@ -63,24 +63,27 @@ def started(
         if (known.source, known.rehearsal is None) != (draft.source, draft.rehearsal is None):
             raise InvalidInputError(f"clone {draft.id} belongs to another request")
         return []
-    _check_source(state, draft.source)
-    members = objects.source_members(state, draft.source)
+    release = origin.release if origin else None
+    _check_source(state, draft.source, needs_release=release is None)
+    release = release or objects.release_of(state, draft.source)
+    objects.check_is_confined(state, draft.source, release)
+    members = release.members
     clone = _rehearsal(state, draft, members) if draft.rehearsal else _named(state, draft, replaces)
     if not clone.replaces_id:
         _check_limits(state, clone)
-    capture, warnings = objects.captured(state, clone, members, new_id)
-    data = volumes.start(state, clone, backup, now, new_id)
-    warnings = (*data.warnings, *_age_warnings(state, clone, data.data_at), *warnings)
-    history = history_of(state, clone.source)
+    capture, warnings = objects.captured(state, clone, release, new_id)
+    data = volumes.start(state, clone, origin, now, new_id)
+    age = release.warnings if release.is_earlier else _age_warnings(state, clone, data.data_at)
+    warnings = (*draft.warnings, *data.warnings, *age, *warnings)
     clone = replace(
         clone,
-        source_release=history[-1].number if history else 0,
+        source_release=release.number,
         source_digest=objects.source_digest(state, clone.source),
         capture=capture,
         restore_id=data.restore_id,
         data_at=data.data_at,
         copied_from=data.copied_from,
-        backup_id=backup.backup.id if backup else "",
+        backup_id=origin.backup.id if isinstance(origin, volumes.FromBackup) else "",
         warnings=tuple(first_warnings(warnings, WARNINGS_MAX)),
     )
     # No index keeps names unique, so the cluster's version orders concurrent requests.
@@ -88,14 +91,15 @@ def started(
     return [Create(object=clone), *data.changes, *order]
 
 
-def _check_source(state: State, source: str) -> None:
-    if not services_of(state, source):
+def _check_source(state: State, source: str, *, needs_release: bool) -> None:
+    if needs_release and not services_of(state, source):
         raise NotFoundError(f"nothing found in stack: {source}", hint="deploy it first")
     if clone := state.clone_named(source):
         if clone.rehearsal:
             raise InvalidInputError(f"stack {source} is a rehearsal", hint=f"clone {clone.source}")
         _check_ready(state, clone)
-    _check_no_release(state, source)
+    if needs_release:
+        _check_no_release(state, source)
 
 
 def _check_no_release(state: State, stack: str) -> None:

@@ -1,4 +1,4 @@
-"""Which data a clone gets, and on which nodes: from a standby, from the source's volumes, or from a backup. Pure."""
+"""Which data a clone gets, and on which nodes: from a standby, the volumes, a restore point or a backup. Pure."""
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -11,9 +11,10 @@ from common.model.backup import Backup, VolumeBackup
 from common.model.clone import Clone
 from common.model.node import Availability, Node, is_shutting_down, node_name
 from common.model.restore import LocalSource, RestoreSource
+from common.model.rewind import RestorePoint
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
-from common.model.standby import Standby
+from common.model.standby import Standby, StandbyVolume
 from common.model.volume import VolumeCopy, VolumeUser
 from common.services.clones import Naming
 from common.services.jobs import pending_run
@@ -26,9 +27,11 @@ from common.services.service_volumes import (
 )
 from common.services.volume_labels import PIN, is_pinned
 from common.text.wording import and_more
+from manager.data.clones.objects import SourceRelease
 from manager.data.restores.placement import can_restore
 from manager.data.restores.requests import source_of
 from manager.services.reachability import nodes_to_avoid
+from manager.services.stacks.history import services_of
 from manager.store.state import State
 from manager.volumes.anonymous import current_anonymous_volumes
 from manager.volumes.claims import (
@@ -60,6 +63,19 @@ class FromBackup:
     backup: Backup
     key_of: Callable[[str], str]
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
+    release: SourceRelease | None = None
+    """None: the clone gets the present one."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FromPoint:
+    """The restore points of one time, by the id of their standby."""
+
+    points: Mapping[str, RestorePoint]
+    release: SourceRelease | None = None
+
+
+Origin = FromBackup | FromPoint
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,7 +102,7 @@ _Group = dict[str, _Wanted]
 
 
 def plan(
-    state: State, clone: Clone, backup: FromBackup | None, now: float
+    state: State, clone: Clone, origin: Origin | None, now: float
 ) -> tuple[list[Planned], list[str]]:
     """The volumes to copy, and warnings about the data that the clone does not get.
 
@@ -94,24 +110,18 @@ def plan(
         ConflictError: the data is unavailable, or no node can take it.
         NotFoundError: the backup lacks a volume.
     """
-    services = state.services_labelled(f"{STACK_LABEL}={clone.source}")
-    services = sorted(services, key=lambda one: one.spec.name)
-    if backup is not None and not backup.backup.is_restorable:
-        outcome = backup.backup.outcome.value
-        raise ConflictError(f"backup {backup.backup.id} is {outcome}, and cannot be restored")
+    release = origin.release if origin else None
+    then, services = release.state if release else state, _services(state, clone.source, release)
     naming, groups = Naming(clone.source, clone.name), defaultdict[str, _Group](dict)
     for service in services:
-        found = _saved(state, service, backup.backup) if backup else _claimed(state, service)
-        for node_id, name, slot in found:
+        for node_id, name, slot in _slots(then, service, origin):
             if _is_copied(pinned_volume(service, slot, name)):
                 wanted = groups[node_id].setdefault(name, _Wanted(naming.of(name)))
                 wanted.users.append(VolumeUser(service=naming.of(service.spec.name), slot=slot))
                 wanted.services.append(service)
     copied = {name for group in groups.values() for name in group}
     naming.of_all("volume", copied)
-    warnings = [
-        text for one in services for text in _not_copied(state, one, copied, is_live=not backup)
-    ]
+    warnings = [text for one in services for text in _not_copied(then, one, copied, origin)]
     for service in services if clone.rehearsal else ():
         _check_has_its_data(state, service, copied)
     planned: list[Planned] = []
@@ -119,10 +129,12 @@ def plan(
         # The copies of several replicas have one name, so each needs a node of its own.
         taken = {key for key, other in groups.items() if key != node_id and other.keys() & group}
         taken |= {one.node_id for one in planned if one.source.volume in group}
-        if backup is None:
+        if origin is None:
             planned += _from_node(state, clone, node_id, group, taken, now)
+        elif isinstance(origin, FromPoint):
+            planned += _from_point(state, origin, node_id, group, planned)
         else:
-            planned += _from_backup(state, backup, node_id, group, taken)
+            planned += _from_backup(state, origin, node_id, group, taken)
     if len(groups) > 1:
         warnings.insert(
             0,
@@ -130,6 +142,19 @@ def plan(
             "one instant, but the nodes' instants differ",
         )
     return planned, list(dict.fromkeys(warnings))
+
+
+def _services(state: State, stack: str, release: SourceRelease | None) -> list[Service]:
+    if release is None:
+        return sorted(services_of(state, stack), key=lambda service: service.spec.name)
+    pairs = zip(release.members, release.specs, strict=True)
+    return [Service(id=member.service_id, spec=spec) for member, spec in pairs]
+
+
+def _slots(state: State, service: Service, origin: Origin | None) -> Iterator[tuple[str, str, int]]:
+    if isinstance(origin, FromPoint):
+        return _in_points(state, service, origin)
+    return _saved(state, service, origin.backup) if origin else _claimed(state, service)
 
 
 def _is_copied(volume: NamedVolume | None) -> bool:
@@ -160,7 +185,7 @@ def _saved(state: State, service: Service, backup: Backup) -> Iterator[tuple[str
 
 
 def _not_copied(
-    state: State, service: Service, copied: Collection[str], *, is_live: bool
+    state: State, service: Service, copied: Collection[str], origin: Origin | None
 ) -> Iterator[str]:
     """Warns of the data that the service has and its clone lacks. Data that it waits for is an error."""
     name = service.spec.name
@@ -169,13 +194,16 @@ def _not_copied(
     left = [volume.name for volume in node_volumes_of_service(service)]
     for volume in volumes_of_service(service, 1):
         copies = [one for one in state.volumes.named(volume.name) if not has_options(one)]
-        for copy in copies if is_live and _is_copied(volume) else ():
+        for copy in copies if origin is None and _is_copied(volume) else ():
             if is_awaited(state, copy) or (is_missing(copy) and copy.name not in copied):
                 _check_is_readable(state, copy)
         if volume.name not in copied and any(map(has_data, copies)):
             left.append(volume.name)
+    why = f"no replica of service {name} has claimed it"
+    if isinstance(origin, FromPoint):
+        why = "the restore point does not have it"
     for one in left:
-        yield f"volume {one} is not copied, since no replica of service {name} has claimed it: it starts empty"
+        yield f"volume {one} is not copied, since {why}: it starts empty"
 
 
 def _check_has_its_data(state: State, service: Service, copied: Collection[str]) -> None:
@@ -221,6 +249,18 @@ def _avoided(state: State, group: _Group) -> Collection[str]:
     return nodes_to_avoid(state, services).keys()
 
 
+def _local_source(name: str, history: str, data_at: float, local: LocalSource) -> RestoreSource:
+    return RestoreSource(
+        backup_id="",
+        volume=name,
+        series="",
+        snapshot_id="",
+        history_id=history,
+        data_at=data_at,
+        local=local,
+    )
+
+
 def _planned(wanted: _Wanted, node_id: str, source: RestoreSource) -> Planned:
     return Planned(name=wanted.name, node_id=node_id, users=tuple(wanted.users), source=source)
 
@@ -257,15 +297,8 @@ def _from_node(
         standby_id=standby.id if standby else "",
     )
     for copy in copies:
-        source = RestoreSource(
-            backup_id="",
-            volume=copy.name,
-            series="",
-            snapshot_id="",
-            history_id=history_id(copy) if has_data(copy) else "",
-            data_at=standby.data_at if standby else now,
-            local=local,
-        )
+        history = history_id(copy) if has_data(copy) else ""
+        source = _local_source(copy.name, history, standby.data_at if standby else now, local)
         yield _planned(group[copy.name], standby.target_id if standby else node_id, source)
 
 
@@ -307,6 +340,57 @@ def _is_recent(state: State, standby: Standby, stack: str, now: float) -> bool:
         runs = migration.job_status.runs if migration.job_status else ()
         moments += (now,) if pending_run(migration) else (run.ended_at for run in runs)
     return standby.data_at > max(moments)
+
+
+# ----------------------------------------------------------------------------------- restore points
+
+
+def _point_volumes(
+    state: State, origin: FromPoint
+) -> Iterator[tuple[Standby, RestorePoint, list[StandbyVolume]]]:
+    for key, point in origin.points.items():
+        standby = state.standbys.get(key)
+        if standby is None:
+            raise ConflictError("the standby with the restore point has ended", hint="try again")
+        yield standby, point, [item for item in standby.volumes if item.name not in point.lacks]
+
+
+def _in_points(state: State, service: Service, origin: FromPoint) -> Iterator[tuple[str, str, int]]:
+    """Like ``_claimed``. A service that has been renamed since gets the slots of its successor."""
+    for standby, _, volumes in _point_volumes(state, origin):
+        for volume in volumes:
+            copy = state.volumes.copy(volume.name, standby.source_id)
+            users = copy.users if copy else ()
+            slots = {user.slot for user in users if user.service == service.spec.name}
+            if not slots and state.service_named(service.spec.name) is None:
+                slots = {user.slot for user in users}
+            yield from ((standby.source_id, volume.name, slot) for slot in sorted(slots))
+
+
+def _from_point(
+    state: State, origin: FromPoint, node_id: str, group: _Group, planned: Sequence[Planned]
+) -> Iterator[Planned]:
+    """Only the standby's node has the point, so the clone's tasks run there."""
+    for standby, point, saved in _point_volumes(state, origin):
+        volumes = [volume for volume in saved if volume.name in group]
+        if standby.source_id != node_id or not volumes:
+            continue
+        node, own = (
+            state.nodes[standby.target_id],
+            {item.name: group[item.name] for item in volumes},
+        )
+        why = _why_unsuitable(state, node, own)
+        if any(other.node_id == node.id and other.source.volume in own for other in planned):
+            why = f"node {node_name(node)} has the restore points of several replicas"
+        if why:
+            raise ConflictError(
+                f"cannot copy volume {and_more(sorted(own))}: {why}", hint=_FROM_BACKUP
+            )
+        created = {volume.name: volume.created_at for volume in volumes}
+        local = LocalSource(volumes=created, standby_id=standby.id, point_id=point.id)
+        for volume in volumes:
+            source = _local_source(volume.name, volume.history.id, point.began_at, local)
+            yield _planned(own[volume.name], node.id, source)
 
 
 # ------------------------------------------------------------------------------------------ backups

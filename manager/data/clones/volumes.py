@@ -12,7 +12,7 @@ from common.model.restore import CloneTarget, Restore, RestoreSource, VolumeRest
 from common.model.task import may_run
 from common.model.volume import VolumeCopy
 from common.text.wording import and_more
-from manager.data.clones.sources import FromBackup, Planned, plan
+from manager.data.clones.sources import FromBackup, Origin, Planned, plan
 from manager.data.restores import requests, transitions
 from manager.data.restores.queries import clone_restores, may_have_changed
 from manager.store.changes import Change, Create, Update
@@ -32,6 +32,7 @@ from manager.volumes.locks import refuse_during_recovery
 
 __all__ = [
     "FromBackup",
+    "Origin",
     "Progress",
     "Started",
     "kept_text",
@@ -60,7 +61,7 @@ class Started:
     data_at: float = 0.0
     """The copy has every write that was acknowledged before this time."""
     copied_from: str = ""
-    """ "standby", "backup", or "volumes" if any is read from the source's node."""
+    """ "standby", "point", "backup", or "volumes" if any is read from the source's node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,16 +76,14 @@ class Progress:
     data_at: float = 0.0
 
 
-def start(
-    state: State, clone: Clone, backup: FromBackup | None, now: float, new_id: NewId
-) -> Started:
+def start(state: State, clone: Clone, origin: Origin | None, now: float, new_id: NewId) -> Started:
     """Copies the volumes of the source, under the names of ``Naming``. Those of ``clone.replaced_ids`` are replaced.
 
     Raises:
         ConflictError: the data is unavailable, no node can take it, or a name is taken.
         NotFoundError: the backup lacks a volume.
     """
-    planned, warnings = plan(state, clone, backup, now)
+    planned, warnings = plan(state, clone, origin, now)
     _check_names(state, clone, {one.name for one in planned})
     if max(len(planned), len(copies_of(state, clone))) > requests.VOLUMES_MAX:
         raise ConflictError(f"a clone can have at most {requests.VOLUMES_MAX} copies of volumes")
@@ -92,6 +91,7 @@ def start(
         return Started(warnings=warnings)
     if sum(one.is_active for one in clone_restores(state)) >= ACTIVE_MAX:
         raise ConflictError(f"{ACTIVE_MAX} clones are being copied", hint="wait for one to end")
+    backup = origin if isinstance(origin, FromBackup) else None
     restore = Restore(
         id=new_id(),
         backup_id=backup.backup.id if backup else "",
@@ -105,7 +105,9 @@ def start(
         changes=[Create(object=restore), *(Create(object=row) for row in rows)],
         warnings=warnings,
         data_at=min(one.source.data_at for one in planned),
-        copied_from=_copied_from(one.source for one in planned),
+        copied_from="point"
+        if origin and not backup
+        else _copied_from(one.source for one in planned),
     )
 
 

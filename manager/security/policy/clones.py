@@ -12,7 +12,8 @@ from common.access.grants import Grant
 from common.access.needed_grants import looks_like_rehearsal
 from common.access.refusals import collected, raise_combined
 from common.errors import ForbiddenError, NotFoundError
-from common.model.clone import Clone, ClonePhase, Rehearsal
+from common.model.clone import Capture, Clone, ClonePhase, Rehearsal
+from common.model.container_spec import ContainerSpec
 from common.model.restore import Restore, VolumeRestore
 from common.model.service import Outcome
 from common.model.stack import STACK_LABEL
@@ -44,7 +45,10 @@ def admit_start(ownership: Ownership, changes: Sequence[Change]) -> Ownership:
         _check_replaced(ownership, clone)
         if clone.allows_outbound:
             _check_outbound(ownership, clone)
-        _check_services(ownership, clone)
+        if clone.capture and clone.capture.is_earlier:
+            _check_earlier_release(ownership, clone, clone.capture)
+        else:
+            _check_services(ownership, clone)
         _check_backup_secrets(ownership, clone)
         ownership = ownership.including(clone.name)
     return ownership
@@ -125,6 +129,31 @@ def _check_services(ownership: Ownership, clone: Clone) -> None:
         with collected(refusals):
             check_spec(Subject(ownership, spec.name, clone.source), spec.task_template)
     raise_combined(refusals)
+
+
+def _check_earlier_release(ownership: Ownership, clone: Clone, capture: Capture) -> None:
+    """Today's grants apply to it. A secret may have been removed to keep it from the caller, so it stays removed."""
+    state, copies = ownership.state, set(capture.object_ids.values())
+    present = (
+        state.secrets.get(key) or state.configs.get(key) or state.networks.get(key)
+        for key in capture.object_ids
+    )
+    originals = (*filter(None, present), *capture.removed_originals)
+    if capture.secrets or any(owner_of(item) != clone.source for item in originals):
+        raise needs_admin(
+            ownership.caller, f"a secret or config that stack {clone.source} no longer has"
+        )
+    for spec in filter(None, (member.spec for member in capture.members)):
+        # The copies do not exist yet, and all its networks are copies.
+        container = spec.task_template.container_spec or ContainerSpec()
+        container = replace(
+            container,
+            secrets=tuple(ref for ref in container.secrets if ref.secret_id not in copies),
+            configs=tuple(ref for ref in container.configs if ref.config_id not in copies),
+        )
+        networks = tuple(replace(ref, target="none") for ref in spec.task_template.networks)
+        template = replace(spec.task_template, container_spec=container, networks=networks)
+        check_spec(Subject(ownership, spec.name, clone.name), template)
 
 
 def _check_backup_secrets(ownership: Ownership, clone: Clone) -> None:
