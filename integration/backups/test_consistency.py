@@ -198,12 +198,14 @@ def test_after_a_backup_of_a_mapped_file_the_next_reads_recent_files_again(host:
     assert touched == [True, False]
 
 
-def test_a_failing_dump_fails_the_backup(host: Host) -> None:
+def test_a_failing_dump_makes_the_backup_partial(host: Host) -> None:
     (data(host) / "broken").touch()
     result = host.ctl("backup", "now", check=False)
     (data(host) / "broken").unlink()
     assert result.returncode == 1
     assert "exited with status 3: no database" in result.stderr
+    assert "is partial" in result.stderr
+    assert "volume pair-a:" not in result.stderr
 
 
 @pytest.mark.usefixtures("slow")

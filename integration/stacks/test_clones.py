@@ -121,9 +121,12 @@ def test_a_clone_from_a_backup_has_the_data_of_that_time(shop: ClonedShop, tmp_p
     ctl("secret", "create", "backup-key", "-", text="only for this test")
     ctl("backup", "configure", "--repository", str(tmp_path), "--password-secret", "backup-key")
     ctl("backup", "now")
+    schema = shop.lines(STACK, "schema")
+    ctl(*shop.deploy_command(9))
     append(shop, STACK, "later")
 
     ctl("stack", "clone", "--from", "latest", STACK, COPY)
+    assert (shop.lines(COPY, "schema"), shop.lines(COPY, "release")) == (schema, schema[-1:])
     assert shop.lines(COPY, "rows") == rows
 
     ctl("stack", "clone", "--replace", STACK, COPY)
