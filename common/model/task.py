@@ -235,6 +235,18 @@ class Replacement:
     """When the first successor was created; those that follow a failed one keep it."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BlockedEndpoints:
+    """The published ports and routes of a stack, which the tasks of its rehearsals must not reach."""
+
+    addresses: tuple[str, ...] = ()
+    """The addresses of all nodes."""
+    ports: tuple[tuple[str, int], ...] = ()
+    """The protocols and ports that are blocked at each address."""
+    names: tuple[str, ...] = ()
+    """The host names of the routes. They may lead to a NAT gateway or a proxy whose address no node knows."""
+
+
 class CloneMode(StrEnum):
     """What a task of a clone may connect to."""
 
@@ -307,6 +319,8 @@ class Task(Stored):
     """The ports that its predecessor served. Without a healthcheck, it runs once it listens behind them."""
     port_query: int = field(default=0, metadata=NOT_IN_JSON)
     """The ``Revision.version`` of an update that needs ``TaskStatus.listening``. Only in assignments."""
+    blocked: BlockedEndpoints | None = field(default=None, metadata=NOT_IN_JSON)
+    """Set for the task of a rehearsal with outbound traffic. Only in assignments."""
 
     @property
     def places(self) -> tuple[NetworkAttachment, ...]:

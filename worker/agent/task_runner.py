@@ -620,6 +620,7 @@ class TaskRunner:
         if (mode := self.task.clone_mode) is not None:
             from worker.agent.clone_tasks import confined  # noqa: PLC0415 - only with clones
 
+            config = replace(config, blocked=self.task.blocked)
             config = confined(config, mode, deps.dataplane_sync.network_spec)
         container = await deps.containers.create(config)
         self._set_container(container)

@@ -1,4 +1,4 @@
-"""Handlers of ``/swarmd/containers/{id}/forward``: port forwarding to a TCP server in a container.
+"""Handlers of ``/swarmd/containers/{id}/{forward,probe}``: connections to a TCP server in a container.
 
 The node connects from the container's network namespace to the address that the server listens on, as a process of an
 exec could. The stream carries ``common.protocol.forward_frames``.
@@ -17,9 +17,11 @@ from aiohttp import web
 
 from common.access.permissions import caller_of
 from common.engine_api.hijack import Hijacked, hijack, hijacked_response
+from common.engine_api.http import json_response
 from common.errors import ConflictError, InvalidInputError, TooManyRequestsError
 from common.protocol.forward_frames import CONNECTIONS_OF_ONE_CALLER_MAX, READ_BYTES, Channel
 from common.text.wording import and_more
+from worker.api import http_probe
 from worker.containers.engine import LocalEngine
 from worker.containers.record import Container, ContainerState
 from worker.dns.server import ADDRESS as NAME_SERVER
@@ -61,6 +63,23 @@ class Forwards:
                 finally:
                     client.abort()
         return hijacked_response()
+
+    async def probe(self, request: web.Request) -> web.Response:
+        """``POST …/probe``: sends one GET as a router would, and returns the status, or why there is none."""
+        port, container = _port(request), self._engine.find(request.match_info["id"])
+        head = http_probe.request_head(request.query)
+        with self._counted(caller_of(request).credential_id):
+            try:
+                async with self._listeners(container, port) as (network, listeners):
+                    if not (public := [item for item in listeners if not item.is_local]):
+                        error = f"port {port} listens only on a loopback address"
+                        return json_response({"Status": 0, "Error": error})
+                    server = await _connect(network, public, container.config.name)
+                with server:
+                    status, error = await http_probe.status_of(server, head)
+            except (ConflictError, InvalidInputError) as refusal:
+                status, error = 0, refusal.message
+        return json_response({"Status": status, "Error": error})
 
     @contextmanager
     def _counted(self, credential_id: str) -> Iterator[None]:

@@ -8,6 +8,7 @@ from typing import Final
 from common.model.container_spec import ContainerSpec, Driver, HealthConfig
 from common.model.fields import Timestamp
 from common.model.resources import ResourceRequirements
+from common.model.task import BlockedEndpoints
 from common.model.volume import VolumeGuard
 from worker.network.attachment import Attachment, Join
 from worker.volumes.volume import SlotVolumes
@@ -169,6 +170,7 @@ class ContainerConfig:
     volume_guard: VolumeGuard | None = None
     isolated_to: tuple[str, ...] | None = None
     """For a task of an isolated clone, the ids of the only networks on which it may open connections."""
+    blocked: BlockedEndpoints | None = None
 
 
 class ContainerState(StrEnum):

@@ -20,9 +20,10 @@ class DnsHook:
         servers: NameServers,
         nameservers_of: Callable[[str], Sequence[str]],
         is_isolated: Callable[[str], bool] = lambda _: False,
+        blocked_names: Callable[[str], Sequence[str]] = lambda _: (),
     ) -> None:
         """Gives each sandbox a name server; ``nameservers_of`` returns the ``--dns`` servers of a container."""
-        self._servers = servers
+        self._servers, self._blocked_names = servers, blocked_names
         self._nameservers_of, self._is_isolated = nameservers_of, is_isolated
 
     async def prepare(self, container_id: str, sandbox: Sandbox) -> None:
@@ -45,6 +46,7 @@ class DnsHook:
                     for found in (sandbox.attachment, *sandbox.attachments)
                 ),
                 is_isolated=self._is_isolated(container_id),
+                blocked_names=self._blocked_names(container_id),
             )
         )
 

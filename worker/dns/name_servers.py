@@ -57,6 +57,7 @@ class NameServerSpec:
     """Whether the container may reach upstream servers. False: only if one of its cluster networks is not internal."""
     is_isolated: bool = False
     """It may reach none, whatever its networks."""
+    blocked_names: Sequence[str] = ()
 
 
 class Standby(Protocol):
@@ -243,6 +244,7 @@ class NameServers:
             clusters=tuple(place.network_id for place in spec.places if place.is_clusters),
             has_way_out=spec.has_way_out,
             is_isolated=spec.is_isolated,
+            blocked_names=spec.blocked_names,
             links=_links_of(spec.places),
         )
         self.names.set_local(spec.container_id, spec.places)

@@ -71,6 +71,8 @@ class Scope:
     """Whether queries may be forwarded even if all networks are internal."""
     is_isolated: bool = False
     """No query is forwarded, whatever the networks."""
+    blocked_names: Sequence[str] = ()
+    """Queries for these names are not forwarded."""
     links: Links = field(default_factory=dict)
 
 
@@ -314,7 +316,7 @@ class NameServer:
             answer = await self._answer_when_known(data, question, by_tcp=by_tcp)
             if answer is not None:
                 return answer
-            if not self._has_way_out():
+            if not self._has_way_out() or question.name in self._scope.blocked_names:
                 return failure(data, ResponseCode.SERVER_FAILURE, question)
             return await self._deps.forwarder.ask(
                 data, question, self._scope.resolvers, by_tcp=by_tcp

@@ -32,14 +32,19 @@ from worker.parts.options import WorkerOptions
 
 
 class _Isolation:
-    """A ``SandboxHook`` for the tasks of isolated clones, whose code is loaded with the first one."""
+    """A ``SandboxHook`` for the tasks of isolated clones and of rehearsals, whose code is loaded with the first one."""
 
     def __init__(self, container: Callable[[str], Container | None]) -> None:
         self._container = container
 
     def applies_to(self, container_id: str) -> bool:
-        """Whether the container is such a task."""
+        """Whether the container is the task of an isolated clone."""
         return self._networks_of(container_id) is not None
+
+    def blocked_names(self, container_id: str) -> Sequence[str]:
+        """The names that upstream servers must not resolve for the container."""
+        container = self._container(container_id)
+        return container.config.blocked.names if container and container.config.blocked else ()
 
     async def prepare(self, container_id: str, sandbox: Sandbox) -> None:
         """Writes the rules before the container's first process starts."""
@@ -47,6 +52,10 @@ class _Isolation:
             from worker.network.isolation import isolate  # noqa: PLC0415 - only with clones
 
             await isolate(sandbox, networks)
+        elif (container := self._container(container_id)) and container.config.blocked:
+            from worker.network.isolation import block  # noqa: PLC0415 - only with clones
+
+            await block(sandbox, container.config.blocked)
 
     async def release(self, container_id: str) -> None:
         """The rules are removed with the sandbox."""
@@ -119,7 +128,9 @@ class NetworkParts:
         isolation = _Isolation(container)
         for hook in (
             isolation,
-            DnsHook(self.names, self._nameservers_of, isolation.applies_to),
+            DnsHook(
+                self.names, self._nameservers_of, isolation.applies_to, isolation.blocked_names
+            ),
             return_paths,
             self.routes,
             self.events,

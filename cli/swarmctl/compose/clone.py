@@ -24,6 +24,9 @@ OUTBOUND_HINT: Final = (
     "A copy cannot reach anything outside of it. If the application needs that, add --allow-outbound: "
     "the copy has production's passwords, so it can then send mail, charge cards or write to external databases."
 )
+_REACHES_SOURCE: Final = (
+    "the copy can change the data of stack {} through its published ports and routes"
+)
 _FORBIDDEN: Final = 403
 _ID_BYTES: Final = 13
 _REMOVAL_SECONDS: Final = 120.0
@@ -66,6 +69,11 @@ class Clone:
         return str(self.state["Name"])
 
     @property
+    def reaches_source(self) -> bool:
+        """Whether its tasks may connect to the source's ports and routes. A manager of 0.4.0 blocks nothing."""
+        return bool(self.state.get("ReachesSource", self.state.get("AllowOutbound")))
+
+    @property
     def _path(self) -> str:
         return f"/swarmd/clones/{self.state.get('ID', self.id)}"
 
@@ -77,6 +85,9 @@ class Clone:
             renew_lease(self._client, self._path, self._stop_renewing)
         screen.say(f"Cloning stack {self._source} as {self.name}")
         screen.warn(self.state.get("Warnings") or ())
+        if self.reaches_source:
+            advice = ": to block them, upgrade swarmd on all nodes" * bool(self.state["Rehearsal"])
+            screen.warn([_REACHES_SOURCE.format(self._source) + advice])
 
     def follow(self, is_done: Callable[[Json], bool], screen: Screen, seconds: float) -> bool:
         """Returns False if ``seconds`` pass first. With 0, only the managers' deadlines apply."""
@@ -114,6 +125,11 @@ class Clone:
         screen.say(f"Starting the current release of stack {self._source} on the copy")
         release = Release(self._client, self._failover, {"ID": self.state["ReleaseID"]})
         return follow_rollback(self._client, release, screen, self._stopwatch, seconds)
+
+    def confirm(self) -> None:
+        """Lets a rehearsal succeed with its release."""
+        client = self._client.with_timeout(RESPONSE_SECONDS)
+        self.state = self._failover.call(lambda: client.post(f"{self._path}/confirm"))
 
     def end(self, reason: str = "", seconds: float = FAILOVER_SECONDS) -> None:
         """Ends a rehearsal; a reason fails one that is pending. The managers remove the copy, unless it is kept."""

@@ -73,6 +73,23 @@ def data_warnings(
     return list(_warnings(found, _read_inventory(client, found), plan, present))
 
 
+def lost_paths(
+    client: Client, plan: Plan, present: Present, in_files: Collection[str]
+) -> dict[str, bool]:
+    """For each path that would start without its files: its description, and whether they were copied already."""
+    if not (changes := list(changed_services(plan, present, in_files))):
+        return {}
+    inventory = _read_inventory(client, changes)
+    return {
+        escaped(f"{loss.target} of service {change.spec['Name']}"): _is_copied(
+            change, loss, inventory
+        )
+        for change in changes
+        for loss in change.losses
+        if _copies(change, loss, inventory)
+    }
+
+
 def _read_inventory(client: Client, changes: Sequence[Change]) -> Inventory:
     """Takes at most three requests, however many services change."""
     tasks: dict[str, list[Json]] = {}

@@ -11,10 +11,11 @@ from cli.swarmctl.compose.clone import OUTBOUND_HINT, Clone, how_to_reach, sourc
 from cli.swarmctl.compose.cloned import cloned_stack
 from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.deploy import Deployment
-from cli.swarmctl.compose.plan import plan
+from cli.swarmctl.compose.plan import Plan, plan
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.rehearsal_plan import RehearsalPlanner, RehearsalTags
 from cli.swarmctl.compose.release import Release
+from cli.swarmctl.compose.route_checks import Prober, RouteChecks
 from cli.swarmctl.compose.run import Options, Waiting, deploy
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.stack import Json, Stack
@@ -22,7 +23,10 @@ from cli.swarmctl.errors import FailureError, failure
 from cli.swarmctl.failover import FAILOVER_SECONDS
 from cli.swarmctl.output.display import echo
 from common.errors import SwarmdError
+from common.labels.table import MOUNTS
 from common.services.clones import Naming
+from common.system.stopwatch import Stopwatch
+from common.text.wording import and_more
 
 _INTERRUPTED_SECONDS: Final = 5.0
 """How long an interrupted command tries to end its rehearsal. The lease ends it otherwise."""
@@ -30,6 +34,14 @@ _NEEDS_OUTSIDE: Final = re.compile(
     r"network (is )?unreachable|no route to host|name resolution|not resolve|bad address|no such host"
     r"|not translate host|service not known|getaddrinfo|unknownhost|ENETUNREACH|ENOTFOUND|EAI_AGAIN",
     re.IGNORECASE,
+)
+_LOSS_ADVICE: Final = (
+    "To keep the data, restore the previous mount, or follow the warning above and deploy without --rehearse.\n"
+    f"If this is intended, add `{MOUNTS.name}: PATH:disposable` to the service's deploy.labels for this release."
+)
+_BLOCKED_HINT: Final = (
+    "Even with --allow-outbound, a rehearsal cannot reach the published ports and routes of stack {}: "
+    "its services must connect to each other by service name."
 )
 
 
@@ -65,7 +77,7 @@ def _run(client: Client, planner: RehearsalPlanner, waiting: Waiting, asked: Ask
         result = "deploying it without a rehearsal" if asked.deploys else "nothing was deployed"
         echo(f"Stack {name} does not exist yet, so there is nothing to copy: {result}.", err=True)
     elif planner.has_changes(found) or not asked.deploys:
-        _Rehearsal(client, planner, stack, waiting, asked).run()
+        _Rehearsal(client, planner, stack, waiting, asked).run(found)
     elif not waiting.is_quiet:
         echo("The release changes no service, so it needs no rehearsal.")
     if asked.deploys:
@@ -89,13 +101,14 @@ class _Rehearsal:
         self._clone = Clone(client, planned.name)
         self._planned = planned
         self._current_has_failed = False
+        self._may_have_reached_source = False
 
-    def run(self) -> None:
+    def run(self, found: Plan) -> None:
         """Returns if it has succeeded."""
         # What a copy cannot have is refused before any data is copied.
         self._cloned(f"{self._source}-rehearsal")
         try:
-            self._try_release()
+            self._try_release(found)
         except KeyboardInterrupt:
             self._screen.close()
             self._end("the client was interrupted", _INTERRUPTED_SECONDS)
@@ -113,14 +126,19 @@ class _Rehearsal:
         if not self._asked.deploys:
             self._screen.say(self._untouched)
 
-    def _try_release(self) -> None:
+    def _try_release(self, found: Plan) -> None:
         clone, screen, seconds = self._clone, self._screen, self._waiting.seconds
+        lost = self._planner.lost_paths(found)
+        routes = RouteChecks(*self._planner.specs_around(found), Stopwatch(), seconds)
         rehearsal = {
             "Message": self._planner.options.message,
             "Keep": self._asked.keeps,
             "Deploys": self._asked.deploys,
+            "NeedsConfirmation": bool(routes.names),
         }
         clone.start({"AllowOutbound": self._asked.allows_outbound, "Rehearsal": rehearsal}, screen)
+        self._check_paths(lost)  # after the start, so that the history has the failure
+        self._may_have_reached_source = clone.reaches_source
         clone.wait_for_data(screen, seconds)
         if reason := clone.wait_for_services(screen, seconds):
             clone.follow(lambda _: True, screen, seconds)
@@ -128,12 +146,33 @@ class _Rehearsal:
                 raise failure(clone.state["Rehearsal"]["Reason"])
             self._current_has_failed = True
             screen.warn([f"the current release does not run on the copy: {reason}"])
-        self._deploy_on_copy(self._cloned(clone.name))
+        self._deploy_and_check(routes)
         clone.follow(
             lambda state: state["Rehearsal"]["Outcome"] != "pending", self._screen, FAILOVER_SECONDS
         )
         if clone.state["Rehearsal"]["Outcome"] != "succeeded":
             raise failure(clone.state["Rehearsal"]["Reason"] or "its release did not converge")
+
+    def _check_paths(self, lost: dict[str, bool]) -> None:
+        if paths := [path for path, is_copied in lost.items() if not is_copied]:
+            raise failure(
+                f"{and_more(paths)} would start empty, or with other data\n{_LOSS_ADVICE}"
+            )
+        self._screen.warn(
+            [f"the rehearsal lacks the data that was copied for {path}" for path in lost]
+        )
+
+    def _deploy_and_check(self, routes: RouteChecks) -> None:
+        clone = self._clone
+        prober = Prober(self._client, self._planner.failover, Naming(self._source, clone.name))
+        if can_check := clone.state["Rehearsal"].get("NeedsConfirmation"):
+            routes.record(prober, self._screen)
+        elif routes.names:
+            self._screen.warn(["the routes are not checked: upgrade swarmd on all managers"])
+        self._deploy_on_copy(self._cloned(clone.name))
+        if can_check:
+            routes.compare(prober, self._screen)
+            clone.confirm()
 
     def _cloned(self, name: str) -> Stack:
         stack, allows = self._planner.rehearsed_stack(self._planned), self._asked.allows_outbound
@@ -186,6 +225,9 @@ class _Rehearsal:
         is_suspect = self._current_has_failed or _NEEDS_OUTSIDE.search(message)
         if is_suspect and not self._asked.allows_outbound:
             lines.append(OUTBOUND_HINT)
+        has_run = self._clone.state.get("ReleaseID")
+        if has_run and self._asked.allows_outbound and not self._clone.reaches_source:
+            lines.append(_BLOCKED_HINT.format(self._source))
         return failure("\n".join([*lines, *self._aftermath()]))
 
     def _aftermath(self) -> Iterator[str]:
@@ -202,6 +244,8 @@ class _Rehearsal:
 
     @property
     def _untouched(self) -> str:
+        if self._may_have_reached_source or self._clone.reaches_source:
+            return f"Nothing was deployed, but the copy could reach the ports and routes of stack {self._source}."
         return f"Nothing was deployed: stack {self._source} and its data are untouched."
 
 

@@ -13,10 +13,11 @@ from typing import Any, Final
 from typing_extensions import override
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
+from cli.swarmctl.compose import data_copy
 from cli.swarmctl.compose.cluster import pinned
 from cli.swarmctl.compose.files import show_warnings
 from cli.swarmctl.compose.local_tags import LocalTags
-from cli.swarmctl.compose.plan import Plan, Present, network_names, service_step
+from cli.swarmctl.compose.plan import Action, Plan, Present, network_names, service_step
 from cli.swarmctl.compose.project import Project, full_name, is_check, without_checks
 from cli.swarmctl.compose.release import Release
 from cli.swarmctl.compose.run import Options, Planner
@@ -137,6 +138,18 @@ class RehearsalPlanner(Planner):
             for spec in plan.specs.values()
         )
         return bool(plan.steps or outcomes - {"succeeded"} or is_rebuilt)
+
+    def lost_paths(self, plan: Plan) -> dict[str, bool]:
+        """Returns ``data_copy.lost_paths`` of the real stack."""
+        find = partial(data_copy.lost_paths, self._client, plan, self._present, self._in_files)
+        return self.failover.call(find)
+
+    def specs_around(self, plan: Plan) -> tuple[list[Json], list[Json]]:
+        """The specs of the real stack before and after the deploy. Those of the files are last."""
+        before = [service["Spec"] for service in self._present.services.values()]
+        replaced = {*plan.specs, *(step.name for step in plan.of(Action.REMOVE, noun="service"))}
+        kept = (spec for spec in before if spec["Name"] not in replaced)
+        return before, [*kept, *plan.specs.values()]
 
     def rehearsed_stack(self, planned: Stack) -> Stack:
         """The planned stack with its checks and all digests. Gives each name of a build its rehearsal tag."""

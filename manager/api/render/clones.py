@@ -5,6 +5,7 @@ from typing import Any
 from common.model.clone import Clone, ClonePhase, Rehearsal
 from manager.cluster.clock.display import shown_date
 from manager.data.clones import transitions, volumes
+from manager.dispatcher.assignments.blocked_endpoints import is_enforced
 from manager.store.filtered import unfiltered
 from manager.store.state import State
 
@@ -25,6 +26,7 @@ def render_clone(state: State, clone: Clone) -> Json:
         "Error": clone.error,
         "Kept": volumes.kept_text(unfiltered(state), clone) if is_removing else "",
         "AllowOutbound": clone.allows_outbound,
+        "ReachesSource": clone.allows_outbound and not is_enforced(unfiltered(state), clone),
         "Backup": clone.backup_id,
         "DataAt": _time(clone.data_at),
         "CopiedFrom": clone.copied_from,

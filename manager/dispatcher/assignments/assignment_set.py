@@ -7,7 +7,7 @@ from typing import Final, Protocol
 
 from common.features import RELEASES, is_enabled
 from common.model.copy import changed
-from common.model.task import Task, TaskState
+from common.model.task import CloneMode, Task, TaskState
 from common.protocol.image_messages import PROTOCOL_OF_IMAGES, PROTOCOL_OF_TAGS
 from common.protocol.messages import (
     PROTOCOL_OF_NETWORKS,
@@ -229,6 +229,10 @@ class AssignmentSet:
     def _understood(self, tasks: Sequence[Task]) -> tuple[Task, ...]:
         """The tasks as this agent's release understands them, with the default log driver and stopping writers."""
         tasks = with_stopping_writers(self._source.state, self._node_id, tasks)
+        if any(task.clone_mode is CloneMode.OUTBOUND for task in tasks):
+            from manager.dispatcher.assignments import blocked_endpoints  # noqa: PLC0415 - only with clones
+
+            tasks = blocked_endpoints.with_blocked_endpoints(self._source.state, tasks)
         cluster = self._source.state.cluster() if tasks else None
         if cluster is not None and (driver := cluster.spec.task_defaults.log_driver) is not None:
             tasks = [with_default_log_driver(task, driver) for task in tasks]

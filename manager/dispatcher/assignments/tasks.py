@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from common.encoding.codec import encode
 from common.images.reference import is_image_reference, parse_reference
 from common.model.config import Config
 from common.model.container_spec import LOG_DRIVERS, Driver
@@ -235,4 +236,5 @@ def _parts(tasks: Sequence[Task]) -> Iterator[tuple[Task, ...]]:
 def _bytes_of(task: Task) -> int:
     """An upper estimate of the packed size of a task. Its spec is packed once for all its tasks."""
     texts = len(task.status.err) + len(task.status.message) + sum(map(len, task.stopping_writers))
-    return task_weight(task) + TEXT_BYTES_PER_CHARACTER * texts + TASK_BYTES
+    blocked = len(encode(task.blocked)) if task.blocked else 0
+    return task_weight(task) + TEXT_BYTES_PER_CHARACTER * texts + blocked + TASK_BYTES

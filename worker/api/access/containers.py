@@ -55,6 +55,13 @@ class ContainerGuards:
         _check_exec(caller, "port forwarding")
         _check_covered(container, caller)
 
+    async def probe(self, request: web.Request, caller: Caller) -> None:
+        """A rehearsal needs no grant to check its own routes."""
+        container = self._pin(request, caller)
+        if container.config.name.partition("_")[0] not in caller.rehearsals:
+            _check_exec(caller, "HTTP probes outside of a rehearsal")
+        _check_covered(container, caller)
+
     async def use_exec(self, request: web.Request, caller: Caller) -> None:
         """Start, resize and inspect."""
         exec_id = request.match_info["id"]
