@@ -5,8 +5,11 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
+from common.model.config import Config
 from common.model.fields import Timestamp
 from common.model.meta import Stored
+from common.model.network import Network
+from common.model.secret import Secret
 from common.model.service import Outcome
 from common.model.stack import Member
 
@@ -67,7 +70,7 @@ class Rehearsal:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Capture:
-    """The release of the source at the time of the request, in the form that the clone gets."""
+    """A release of the source, in the form that the clone gets."""
 
     members: tuple[Member, ...]
     object_ids: Mapping[str, str] = field(default_factory=dict)
@@ -76,6 +79,16 @@ class Capture:
     """The names of the members that do not run again."""
     has_data: bool = False
     """The volumes have been read, so the source may change."""
+    is_earlier: bool = False
+    """It is that of a backup or a restore point. This and the following fields need the feature ``rewinds``."""
+    networks: tuple[Network, ...] = ()
+    secrets: tuple[Secret, ...] = field(default=(), repr=False)
+    configs: tuple[Config, ...] = field(default=(), repr=False)
+
+    @property
+    def removed_originals(self) -> tuple[Network | Secret | Config, ...]:
+        """The originals that only a backup still had."""
+        return *self.networks, *self.secrets, *self.configs
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -34,6 +34,7 @@ _ORIGINS: Final = {
     "standby": "the standbys of stack {Source}",
     "volumes": "the volumes of stack {Source}",
     "backup": "backup {Backup}",
+    "point": "a restore point of stack {Source}",
 }
 
 
@@ -122,7 +123,7 @@ class Clone:
         """Follows the release that starts the source's services; returns why it did not succeed, or ""."""
         if not self.state["ReleaseID"]:
             return ""
-        screen.say(f"Starting the current release of stack {self._source} on the copy")
+        screen.say(f"Starting the services of stack {self._source} on the copy")
         release = Release(self._client, self._failover, {"ID": self.state["ReleaseID"]})
         return follow_rollback(self._client, release, screen, self._stopwatch, seconds)
 

@@ -112,7 +112,8 @@ def _copy(state: State, clone: Clone, now: float, new_id: NewId) -> Decision:
         return Decision() if is_writing else _written(replace(clone, phase=ClonePhase.READY))
     progress = volumes.progress(state, clone)
     error = progress.error
-    if not capture.has_data and objects.source_digest(state, clone.source) != clone.source_digest:
+    follows_source = not (capture.has_data or capture.is_earlier)
+    if follows_source and objects.source_digest(state, clone.source) != clone.source_digest:
         error = f"stack {clone.source} was deployed or changed during the copy: try again"
     if error:
         return _fail_copy(state, clone, error, now)
@@ -141,7 +142,7 @@ def _is_installing(state: State, clone: Clone) -> bool:
 
 def _take_over(state: State, clone: Clone, capture: Capture) -> Decision:
     """The data and the release belong together. From here on there is no return to a replaced clone."""
-    lacking = objects.lacking_migrations(state, clone)
+    lacking = () if capture.is_earlier else objects.lacking_migrations(state, clone)
     completed = tuple(name for name in capture.completed if name not in lacking)
     capture = replace(capture, completed=completed, has_data=True)
     clone, old = replace(clone, capture=capture, replaces_id=""), clone.replaces_id
