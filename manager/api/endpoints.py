@@ -123,7 +123,7 @@ def endpoint_table(  # noqa: PLR0915 - a statement for each group of handlers
     access = lazily(lambda: manager.api.access.Access(node, wall, rng))
     trust = lazily(lambda: manager.api.trust.Trust(node, wall, rng))
     stacks = lazily(lambda: manager.api.stacks.Stacks(node, clock, rng))
-    clones = lazily(lambda: manager.api.clones.Clones(node, clock, rng))
+    clones = lazily(lambda: manager.api.clones.Clones(node, engine, clock, rng))
     submissions = lazily(lambda: manager.api.submissions.Submissions(node, engine, clock))
     stack_check = lazily(lambda: manager.api.stack_check.StackCheck(node, engine, clock))
     protections = lazily(lambda: manager.api.protections.Protections(node, clock, rng))
