@@ -32,6 +32,7 @@ from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of
 from manager.api.render.clones import render_clone
 from manager.api.restores import backup_keys
+from manager.api.rewinds import calendar_time
 from manager.api.rollouts import require_feature
 from manager.api.stacks import check_id, write
 from manager.data.backups.catalog import later_backups
@@ -40,7 +41,8 @@ from manager.data.backups.records import find_backup
 from manager.data.backups.schedule import require_config
 from manager.data.clones import earlier, requests, transitions
 from manager.data.clones.objects import SourceRelease
-from manager.data.clones.sources import FromBackup, Origin
+from manager.data.clones.sources import FromBackup, FromPoint, Origin
+from manager.data.rewinds.points import Selector, chosen
 from manager.services.stacks.history import services_of
 from manager.services.stacks.releases import TEXT_LENGTH_MAX
 from manager.store.changes import Change, Create
@@ -63,6 +65,7 @@ class _RehearsalRequest:
 class _CloneRequest:
     name: str = ""
     backup: str = ""
+    at: str = ""
     replace: bool = False
     allow_outbound: bool = False
     rehearsal: _RehearsalRequest | None = None
@@ -113,6 +116,8 @@ class Clones:
         if is_new and body.backup:
             async with self._reading:
                 await self._from_past(store, draft, await self._backup(store, body.backup), decide)
+        elif is_new and body.at:
+            await self._from_past(store, draft, self._point(store, draft.source, body.at), decide)
         else:
             await write(store, partial(decide, draft, None), "the clone")
         clone = requests.find(store.state, draft.id)
@@ -139,7 +144,10 @@ class Clones:
     ) -> None:
         """Starts a clone with the release of its data, or else with the present one."""
         try:
-            if isinstance(origin, FromBackup) and not draft.rehearsal:
+            if isinstance(origin, FromPoint):
+                state = manager_of(self._node).store.state
+                origin = replace(origin, release=earlier.of_period(state, origin.period))
+            elif not draft.rehearsal:  # it starts from the release that the deploy would replace
                 origin = replace(
                     origin, release=await self._release_in(store, origin.backup, draft)
                 )
@@ -182,6 +190,12 @@ class Clones:
         state = running.store.state
         return (await running.open_storage(state, require_config(state).spec)).repository()
 
+    def _point(self, store: ClientStore, stack: str, at: str) -> FromPoint:
+        require_feature(store.state, "a clone from a restore point", REWINDS)
+        selector = Selector(at=calendar_time(store.state, at, self._clock.now()))
+        instant = store.unfiltered(lambda state: chosen(state, stack, selector), "the clone")
+        return FromPoint(points=instant.points, period=instant.period)
+
     async def _backup(self, store: ClientStore, reference: str) -> FromBackup:
         """Admission decides which of its volumes a credential may read."""
         running = manager_of(self._node)
@@ -207,6 +221,8 @@ def _draft(request: web.Request, body: _CloneRequest, key: str, by: tuple[str, s
     check_id(key, "clone")
     if asked is not None and (body.name or body.replace):
         raise InvalidInputError("a rehearsal takes neither Name nor Replace")
+    if body.at and (body.backup or asked):
+        raise InvalidInputError("At excludes Backup and Rehearsal")
     if asked is None:
         check_stack_name(body.name)
     if body.name == source:

@@ -35,14 +35,14 @@ from manager.store.state import State
 from manager.volumes.claims import is_missing, live_users, tasks_mounting
 from manager.volumes.groups import group_key_of
 from manager.volumes.histories import history_of, records_histories
-from manager.volumes.locks import is_locked
+from manager.volumes.locks import is_locked, why_held
 
 ATTEMPTS_MAX: Final = 2
 RETRY_SECONDS: Final = 3.0
 STALL_SECONDS: Final = 3600.0
 """How long an agent may work without reporting progress."""
 MOVE_WAIT_SECONDS: Final = 3600.0
-"""How long a part waits for a move of its volumes."""
+"""How long a part waits for a move or a rewind of its volumes."""
 TASK_WAIT_SECONDS: Final = 120.0
 """How long it waits for its node to connect, or for the task in which a dump command has to run."""
 
@@ -236,6 +236,8 @@ def _reason_to_wait(state: State, part: BackupPart) -> tuple[str, float]:
     copies = (state.volumes.copy(name, node.id) for name in _names(part))
     if any(copy.move_id for copy in copies if copy is not None):
         return "it is still being moved to another node", MOVE_WAIT_SECONDS
+    if reason := why_held(state, _names(part)):
+        return reason, MOVE_WAIT_SECONDS
     if node.status.state is not NodeState.READY:
         return f"node {node_name(node)} is not connected", TASK_WAIT_SECONDS
     return "", 0.0

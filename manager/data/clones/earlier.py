@@ -5,10 +5,12 @@ from dataclasses import replace
 
 from common.errors import NotFoundError
 from common.model.backup import Backup, ImageBackup
+from common.model.stack import StackPeriod
 from common.releases.latest import pending_release
 from manager.data.clones.objects import SourceRelease, release_of
 from manager.orchestrator.spec_changes import image_of
 from manager.services.stacks.history import history_of, services_of
+from manager.services.stacks.rewound import members_of
 from manager.store.state import State
 
 
@@ -24,6 +26,19 @@ def of_backup(state: State, saved: State, backup: Backup, stack: str) -> SourceR
     warning = f"stack {stack} was deployed during the backup: the data may have migrations of the next release"
     return replace(
         release_of(saved, stack), is_earlier=True, warnings=(warning,) if is_mixed else ()
+    )
+
+
+def of_period(state: State, period: StackPeriod | None) -> SourceRelease:
+    """The release of a restore point; raises ``NotFoundError`` without a period."""
+    if period is None:
+        raise NotFoundError("the services of that time are no longer known")
+    return SourceRelease(
+        state=state,
+        members=members_of(state, period),
+        completed=period.completed,
+        number=period.release,
+        is_earlier=True,
     )
 
 

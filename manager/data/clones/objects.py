@@ -11,9 +11,8 @@ from common.model.clone import Capture, Clone
 from common.model.config import Config
 from common.model.network import Network
 from common.model.secret import Secret
-from common.model.service import Outcome, Service, ServiceSpec
+from common.model.service import Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Member
-from common.model.task import TaskState
 from common.services import clone_refusals
 from common.services.clones import (
     Copies,
@@ -23,12 +22,17 @@ from common.services.clones import (
     cloned_spec,
     default_network,
 )
-from common.services.jobs import Kind, kind_of, last_run, slot_count
-from common.services.revisions import current_revision, revision_numbered
+from common.services.jobs import Kind, kind_of, last_run
+from common.services.revisions import current_revision
 from common.specs import annotations, secret_and_config_spec
-from manager.orchestrator.runs import have_all_completed
 from manager.services.stacks.apply import ENTRY_BYTES
-from manager.services.stacks.history import history_of, objects_of, saved, services_of
+from manager.services.stacks.history import (
+    has_run_to_end,
+    history_of,
+    objects_of,
+    saved,
+    services_of,
+)
 from manager.store.apply import holds_network
 from manager.store.changes import Change, Create, Delete
 from manager.store.decision import NewId
@@ -107,7 +111,7 @@ def release_of(state: State, source: str) -> SourceRelease:
     return SourceRelease(
         state=state,
         members=members,
-        completed=tuple(member.name for member in members if _is_complete(state, member)),
+        completed=tuple(member.name for member in members if has_run_to_end(state, member)),
         number=history[-1].number if history else 0,
     )
 
@@ -256,18 +260,6 @@ def _member(clone: Clone, member: Member, spec: ServiceSpec) -> Member:
         volume_guard=guard and replace(guard, stacks=(clone.name,), granted=()),
         file_settings=None,
     )
-
-
-def _is_complete(state: State, member: Member) -> bool:
-    """Whether a service has run to its end, with the revision that the clone gets."""
-    service = state.services[member.service_id]
-    if service.job_status is None:
-        tasks = state.tasks_of_service(service.id)
-        is_over = all(task.status.state > TaskState.RUNNING for task in tasks)
-        return slot_count(service.spec.mode) != 0 and is_over and have_all_completed(service, tasks)
-    revision = revision_numbered(service, member.revision)
-    has_succeeded = revision is not None and revision.outcome is Outcome.SUCCEEDED
-    return has_succeeded and not migrations.is_undone(service)
 
 
 # ------------------------------------------------------------------------------------- the leader

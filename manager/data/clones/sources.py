@@ -13,7 +13,7 @@ from common.model.node import Availability, Node, is_shutting_down, node_name
 from common.model.restore import LocalSource, RestoreSource
 from common.model.rewind import RestorePoint
 from common.model.service import Service
-from common.model.stack import STACK_LABEL
+from common.model.stack import STACK_LABEL, StackPeriod
 from common.model.standby import Standby, StandbyVolume
 from common.model.volume import VolumeCopy, VolumeUser
 from common.services.clones import Naming
@@ -46,7 +46,7 @@ from manager.volumes.claims import (
 )
 from manager.volumes.groups import suits_all
 from manager.volumes.histories import history_id
-from manager.volumes.locks import is_locked, refuse_during_recovery
+from manager.volumes.locks import is_locked, refuse_during_recovery, why_held
 from manager.volumes.losses import is_awaited
 from manager.volumes.migrations import migrations_of
 from manager.volumes.standbys import is_used_by_move, standbys_of
@@ -72,6 +72,7 @@ class FromPoint:
     """The restore points of one time, by the id of their standby."""
 
     points: Mapping[str, RestorePoint]
+    period: StackPeriod | None
     release: SourceRelease | None = None
 
 
@@ -311,6 +312,7 @@ def _check_is_readable(state: State, copy: VolumeCopy) -> None:
     reasons = {
         "is being moved": bool(copy.move_id),
         "is being restored": any(is_locked(state, one) for one in state.restore.named(copy.name)),
+        "is being rewound": bool(why_held(state, (copy.name,))),
         "is being created": copy.facts is None,
     }
     if why := next((why for why, applies in reasons.items() if applies), ""):
@@ -320,7 +322,7 @@ def _check_is_readable(state: State, copy: VolumeCopy) -> None:
 def _is_whole(state: State, standby: Standby, copies: Sequence[VolumeCopy]) -> bool:
     """Whether it is healthy, and has all these copies."""
     is_healthy = standby.is_complete and not (standby.failures or standby.target.is_damaged)
-    is_free = standby.activation is None and not is_used_by_move(state, standby)
+    is_free = not (standby.activation or standby.rewind or is_used_by_move(state, standby))
     has_all = all(
         standby.source_id == copy.node_id and standby in standbys_of(state, copy) for copy in copies
     )
@@ -350,8 +352,11 @@ def _point_volumes(
 ) -> Iterator[tuple[Standby, RestorePoint, list[StandbyVolume]]]:
     for key, point in origin.points.items():
         standby = state.standbys.get(key)
-        if standby is None:
-            raise ConflictError("the standby with the restore point has ended", hint="try again")
+        if standby is None or standby.rewind:
+            raise ConflictError(
+                "the standby with the restore point is being rewound, or has ended",
+                hint="try again",
+            )
         yield standby, point, [item for item in standby.volumes if item.name not in point.lacks]
 
 

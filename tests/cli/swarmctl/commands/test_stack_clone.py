@@ -49,6 +49,8 @@ def cloning(api, monkeypatch, virtual_time):
         ("deploy --rehearse=first shop", "use only, true or false"),
         ("deploy --rehearse only shop", "Unexpected extra argument: shop"),
         ("clone shop shop", "another name"),
+        ("clone --at 10m --from latest shop copy", "either --from or --at"),
+        ("clone --at noon shop copy", "invalid time"),
         ("clone --build shop copy", "need --compose-file"),
     ],
 )
@@ -64,6 +66,18 @@ def test_an_older_manager_gets_no_write(api, run, files, words):
     code, _, err = run("stack", *words.split(), *files)
     assert (code, {one.method for one in api.requests}) == (1, {"GET"})
     assert "needs swarmd 0.4.0" in err
+
+
+def test_a_time_is_sent_only_to_a_manager_with_restore_points(api, run, cloning):
+    words, path = (
+        ("stack", "clone", "--at", "1s", "shop", "copy"),
+        "GET /swarmd/stacks/shop/restore-points",
+    )
+    api.answer(path, Answer(status=404, body={"message": "page not found"}), {})
+    assert "does not support --at" in run(*words)[2]
+    assert {request.method for request in api.requests} == {"GET"}
+    cloning({"CopiedFrom": "point"})
+    assert "from a restore point of stack shop" in run(*words)[1]
 
 
 def test_errors_in_the_files_come_before_the_copy(api, run, files, tmp_path):

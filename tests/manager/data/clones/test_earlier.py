@@ -1,4 +1,4 @@
-"""A clone from a backup gets the release of its data."""
+"""A clone from a backup or a restore point gets the release of its data."""
 
 from dataclasses import replace
 
@@ -6,13 +6,18 @@ import pytest
 
 from common.features import REWINDS
 from common.model.backup import CONFIG_ID, BackupConfig
+from common.model.clone import Clone
+from common.model.rewind import RestorePoint
 from common.model.secret import Secret, SecretSpec
-from common.model.stack import STACK_LABEL
+from common.model.stack import STACK_LABEL, StackPeriod
 from common.services.jobs import last_run
 from manager.data.backups.sources import LeaderSources
 from manager.data.clones import objects
+from manager.data.clones.earlier import of_period
+from manager.data.clones.sources import FromPoint, plan
 from manager.orchestrator.spec_changes import image_of
 from manager.store.changes import Create
+from tests.manager.data.clones import test_volumes
 from tests.manager.data.clones.test_lifecycle import (
     DIGESTS,
     cloned,
@@ -114,3 +119,36 @@ async def test_files_that_were_deployed_again_do_not_count_as_removed(shop, monk
     await shop.call("POST", "/configs/create", config)
     await cloned(shop, Backup="latest")
     assert_has_the_first_release(shop)
+
+
+@pytest.mark.parametrize("service", ["db", "renamed"])
+async def test_a_restore_point_is_copied_on_the_node_of_its_standby(service):
+    async with test_volumes.shop(test_volumes.STANDBY) as site:
+        state, [standby] = site.state, site.state.standbys.values()
+        [member], name = objects.release_of(state, "shop").members, f"shop_{service}"
+        member = replace(member, name=name, spec=replace(member.spec, name=name))
+        period = StackPeriod(id="p", stack="shop", began_at=1, digest="", members=(member,))
+        point = RestorePoint(id="sync", began_at=2, read_at=3, lacks=("shop_wal",))
+        origin = FromPoint(
+            points={standby.id: point}, period=period, release=of_period(state, period)
+        )
+        draft = Clone(id="c", name="old", source="shop")
+
+        [volume], [warning] = plan(state, draft, origin, site.made.clock.now())
+
+        assert (volume.name, volume.node_id) == ("old_data", standby.target_id)
+        assert (volume.source.local.point_id, volume.source.data_at) == ("sync", 2)
+        assert [(user.service, user.slot) for user in volume.users] == [(f"old_{service}", 1)]
+        assert "shop_wal is not copied, since the restore point does not have it" in warning
+
+
+@pytest.mark.parametrize(
+    ("body", "message"),
+    [
+        ({"At": "10s"}, "keeps no restore points"),
+        ({"At": "10s", "Backup": "latest"}, "At excludes"),
+    ],
+)
+async def test_a_time_never_gets_other_data(shop, body, message):
+    with pytest.raises(RefusedError, match=message):
+        await shop.clone(Name="old", **body)
