@@ -6,6 +6,8 @@ from typing import Final
 from common.model.backup import CONFIG_ID, Backup, BackupConfig, BackupPart
 from common.model.node import Node
 from common.model.service import Service
+from common.model.stack import Release
+from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy
 from common.services.service_volumes import mounts_volumes
@@ -42,7 +44,7 @@ class BackupPartLoop:
     """Advances the parts of the running backup."""
 
     name = "backup parts"
-    kinds = (Backup, BackupPart, Node, Service, Task, VolumeCopy)
+    kinds = (Backup, BackupPart, Node, Release, Service, Standby, Task, VolumeCopy)
     settle_seconds = 0.02
 
     def keys(self, state: State) -> Iterable[str]:
