@@ -185,7 +185,7 @@ def _as_earlier(state: State, capture: Capture, originals: list[Object]) -> Capt
             removed.append(item)
     if sum(len(encode(item)) for item in removed) > REMOVED_BYTES_MAX:
         raise TooLargeError(
-            f"over {REMOVED_BYTES_MAX >> 20} MiB of its secrets, configs and shipped files have been removed",
+            f"over {REMOVED_BYTES_MAX >> 20} MiB of the secrets, configs and shipped files of that time have been removed",
             hint="deploy these files again first",
         )
     return replace(
@@ -218,7 +218,10 @@ def _originals(state: State, source: str, release: SourceRelease) -> list[Object
         if kind != "network" and key not in state.secrets and key not in state.configs:
             item = release.state.secrets.get(key) or release.state.configs.get(key)
             if item is None:
-                raise ConflictError(f"its {kind} {name} has been removed")
+                raise ConflictError(
+                    f"the {kind} {name} of that time has been removed",
+                    hint="create it again, or clone a backup with `--from`",
+                )
             found[key] = item
     return [*found.values()]
 
