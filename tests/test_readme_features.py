@@ -53,6 +53,7 @@ FEATURES = [
     ("generated passwords", "services/test_secret_variables", "from_the_compose_file"),
     ("--rehearse", "stacks/test_clones", "a_migration_that_fails_on_existing_rows"),
     ("stack clone", "stacks/test_clones", "a_clone_has_the_data_of_its_source"),
+    ("stack rewind", "stacks/test_rewind", "a_migration_is_rewound_with_its_release"),
     ("run, exec", "managers/test_through_a_follower", "a_process_on_another_node"),
     ("logs, cp", "managers/test_through_a_follower", "logs_come_from_all_nodes"),
     ("cp, stats", "managers/test_through_a_follower", "files_and_figures_of_tasks"),

@@ -139,15 +139,22 @@ def test_a_clone_from_a_backup_has_the_data_of_that_time(shop: ClonedShop, tmp_p
 
 
 @pytest.mark.exhaustive
-def test_a_clone_from_a_restore_point_lacks_the_later_migration(shop: ClonedShop) -> None:
-    ctl, schema = shop.manager.ctl, shop.lines(STACK, "schema")
-    ctl("stack", "protect", "--yes", "--failover-after", "never", STACK)
-    ctl(*shop.deploy_command(10))
-    points = shop.manager.engine.get(f"/swarmd/stacks/{STACK}/restore-points")["Points"]
-    before, tasks = max(points, key=lambda point: point["BeforeRelease"]), production_tasks(shop)
+def test_a_clone_from_a_restore_point_lacks_the_later_migration() -> None:
+    with lab(f"swarmd-ca{os.getpid()}", ("m1", "w1", "w2")) as cluster:
+        cluster.start()
+        cluster.form(("m1",), ("w1", "w2"))
+        shop = ClonedShop(cluster)
+        shop.deploy()
+        ctl, schema = shop.manager.ctl, shop.lines(STACK, "schema")
+        ctl("stack", "protect", "--yes", STACK)
+        ctl(*shop.deploy_command(10))
+        points = shop.manager.engine.get(f"/swarmd/stacks/{STACK}/restore-points")["Points"]
+        before, tasks = (
+            max(points, key=lambda point: point["BeforeRelease"]),
+            production_tasks(shop),
+        )
 
-    ctl("stack", "clone", "--at", before["Time"], STACK, COPY)
+        ctl("stack", "clone", "--at", before["Time"], STACK, COPY)
 
-    assert (shop.lines(COPY, "schema"), shop.lines(COPY, "release")) == (schema, schema[-1:])
-    assert (shop.lines(STACK, "schema"), production_tasks(shop)) == ([*schema, "10"], tasks)
-    remove_copy(shop)
+        assert (shop.lines(COPY, "schema"), shop.lines(COPY, "release")) == (schema, schema[-1:])
+        assert (shop.lines(STACK, "schema"), production_tasks(shop)) == ([*schema, "10"], tasks)

@@ -185,7 +185,7 @@ def _as_earlier(state: State, capture: Capture, originals: list[Object]) -> Capt
             removed.append(item)
     if sum(len(encode(item)) for item in removed) > REMOVED_BYTES_MAX:
         raise TooLargeError(
-            f"over {REMOVED_BYTES_MAX >> 20} MiB of the secrets, configs and shipped files of that time have been removed",
+            f"over {REMOVED_BYTES_MAX >> 20} MiB of the secrets and files of that time have been removed",
             hint="deploy these files again first",
         )
     return replace(
