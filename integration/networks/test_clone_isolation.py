@@ -132,7 +132,38 @@ def fetch(cluster: Cluster, node: str, port: int) -> str:
 
 
 def clone(cluster: Cluster, name: str, file: str, *flags: str) -> None:
-    cluster["m1"].ctl("stack", "clone", *flags, "-c", file, "shop", name)
+    done = cluster["m1"].ctl("stack", "clone", *flags, "-c", file, "shop", name)
+    assert ("can change the data of stack shop" in done.stderr) == ("--allow-outbound" in flags)
+
+
+def check_rehearsal(
+    cluster: Cluster, wanted: dict[str, str], public: set[str], names: socket.socket
+) -> None:
+    """It reaches all that an open clone reaches, except the ports and routes of its source."""
+    manager, outside = cluster["m1"], cluster.switch.address
+    nat = str(ipaddress.ip_address(outside) + 200)
+    run("ip", "-n", cluster.switch.namespace, "addr", "add", nat, "dev", "lo")
+    manager.ctl("node", "update", "--label-add", f"swarmd.public-address={nat}", "m1")
+    check = service(command="false", deploy={"labels": {"swarmd.rehearse.check": "true"}})
+    flags = ("--rehearse=only", "--keep", "--allow-outbound", "-c", compose(cluster, check=check))
+    errors = manager.ctl("stack", "deploy", *flags, "shop", check=False).stderr
+    assert "cannot reach the published ports" in errors
+    closed = {
+        "port at the gateway": wanted["gateway"].replace(str(PORT), "8080"),
+        "port over IPv6": wanted["link-local"].replace(str(PORT), "8080"),
+        "port behind NAT": f"{nat} 8080",
+        "host-mode port": f"{manager.address} 8085",
+    } | {name: wanted[name] for name in wanted if name.startswith(("published port", "route"))}
+    others = {"same port outside": f"{outside} 8080", "another stack": f"{manager.address} 8083"}
+    task, control = (places(cluster, name)[0] for name in ("shop-rehearsal-1_client", "open_mesh"))
+    switch = Path("/run/netns", cluster.switch.namespace)
+    with in_namespace(switch, socket.AF_INET6, socket.SOCK_STREAM) as server:
+        server.bind(("::", 8080))
+        server.listen()
+        assert reached(control, closed, names) == {*closed, "DNS"}
+        assert reached(task, wanted | closed | others, names) == {*public, *others} - {*closed}
+    assert "SERVFAIL" in task.run("sh", "-c", "timeout 1 nslookup -type=a shop.test. 2>&1; true")
+    manager.ctl("stack", "rm", "shop-rehearsal-1")
 
 
 def check_answers(cluster: Cluster) -> None:
@@ -212,7 +243,9 @@ def test_a_clone_answers_connections_but_opens_none_and_yields_to_production() -
         manager = cluster["m1"]
         for host in cluster.hosts.values():
             host.import_hello("1")
-        web = routed("shop.test", "m1") | {"ports": ["8080:80"]}
+        web = routed("shop.test", "m1") | {
+            "ports": ["8080:80", {"target": 80, "published": 8085, "mode": "host"}]
+        }
         manager.ctl("stack", "deploy", "-c", compose(cluster, web=web, client=service()), "shop")
         own_files = compose(
             cluster,
@@ -242,6 +275,7 @@ def test_a_clone_answers_connections_but_opens_none_and_yields_to_production() -
         check_priority(tasks[1])
         check_one_off_command(cluster)
         check_forward(cluster)
+        check_rehearsal(cluster, wanted, public, names)
 
         cluster.kill("w1")
         cluster.start("w1")

@@ -155,7 +155,7 @@ def _targets(
 ) -> dict[str, Target]:
     """Finds where a release sends the requests for each route. If it lacks one, a shorter path may get them."""
     found, routes = {}, [route for route, _ in release.values()]
-    for name, url in wanted.items():
+    for name, url in sorted(wanted.items()):
         route = release[name][0] if name in release else serving(routes, url.host, url.path)
         if route is None or route.redirect:
             continue

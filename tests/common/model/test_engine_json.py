@@ -137,6 +137,7 @@ def without_kept_back(value: Any) -> Any:
                 log_owner="",
                 awaited_ports=(),
                 port_query=0,
+                blocked=None,
             )
         case Service():
             spec, previous = without_kept_back(value.spec), without_kept_back(value.previous_spec)

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from cli.swarmctl.client import Client
-from cli.swarmctl.compose.data_copy import data_warnings
+from cli.swarmctl.compose.data_copy import data_warnings, lost_paths
 from cli.swarmctl.compose.losses import scale_warnings
 from cli.swarmctl.compose.plan import Present, plan
 from cli.swarmctl.compose.service_spec import Placed
@@ -40,7 +40,7 @@ def planned(folder, before, after):
 
 @pytest.fixture
 def warned(api, folder):
-    def warnings(before, after, node="w1", unused=()):
+    def warnings(before, after, node="w1", unused=(), find=data_warnings):
         _, found, present = planned(folder, before, after)
         more = {"NodeID": node, "SwarmdImageVolumes": ["/image"]}
         api.answer("GET /tasks", [task_of(name, "running") | more for name in present.services])
@@ -49,7 +49,7 @@ def warned(api, folder):
             {"Volumes": [{"Name": name, "State": "unused"} for name in unused]},
         )
         api.answer("GET /info", {"Swarm": {"NodeID": "m1"}})
-        return data_warnings(Client(api.host, {}), found, present, ())
+        return find(Client(api.host, {}), found, present, ())
 
     return warnings
 
@@ -93,11 +93,13 @@ HARMLESS = {
 def test_a_path_that_loses_its_files_gets_a_warning(warned, before, after, text):
     (warning,) = warned(before, after)
     assert text in warning
+    assert [*warned(before, after, find=lost_paths).values()] == [False]
 
 
 @pytest.mark.parametrize(("before", "after"), HARMLESS.values(), ids=HARMLESS)
 def test_a_harmless_change_gets_none(warned, before, after):
     assert warned(before, after) == []
+    assert warned(before, after, find=lost_paths) == {}
 
 
 def test_ambiguous_renames_get_no_command(warned):

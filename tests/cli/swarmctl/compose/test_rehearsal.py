@@ -2,6 +2,7 @@
 
 # ruff: noqa: F811 - the fixture shop
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -10,6 +11,7 @@ from cli.swarmctl.compose.rehearsal import Asked, rehearse_and_deploy
 from cli.swarmctl.compose.run import Options, Waiting
 from cli.swarmctl.errors import FailureError, failure
 from common.errors import InvalidInputError
+from common.features import REWINDS
 from common.model.service import Outcome
 from tests.cli.swarmctl.compose.test_rehearsal_plan import images  # noqa: F401 - a fixture
 from tests.cli.swarmctl.compose.test_settings import shop  # noqa: F401 - a fixture
@@ -94,3 +96,27 @@ async def test_the_tag_of_a_build_is_removed_after_a_success_and_after_a_failure
     with pytest.raises(InvalidInputError, match="host path"):
         await asyncio.to_thread(run, "volumes: ['/srv:/srv']")
     assert list(images.tags) == ["a:1", "shop-web:latest"]
+
+
+async def test_a_path_that_would_start_empty_fails_the_rehearsal(shop, rehearse, monkeypatch):
+    await shop.deploy(volumes=[])
+    lost = {"/data of service shop_web": False}
+    monkeypatch.setattr("cli.swarmctl.compose.data_copy.lost_paths", lambda *_: lost)
+    with pytest.raises(FailureError, match="If this is intended"):
+        await rehearse()
+    [clone] = shop.state.clones.values()
+    assert clone.rehearsal.outcome is Outcome.FAILED
+    assert "/data of service shop_web would start empty" in clone.rehearsal.reason
+
+
+async def test_older_managers_promise_no_blocked_ports(shop, rehearse, monkeypatch, capsys):
+    def fail(*_):
+        raise failure("failed")
+
+    await shop.deploy(volumes=[])
+    cluster = shop.state.cluster()
+    await shop.store(replace(cluster, features=tuple({*cluster.features} - {REWINDS})))
+    monkeypatch.setattr(Clone, "wait_for_data", fail)
+    with pytest.raises(FailureError, match="but the copy could reach the ports and routes"):
+        await rehearse(allows_outbound=True)
+    assert "upgrade swarmd on all nodes" in capsys.readouterr().err

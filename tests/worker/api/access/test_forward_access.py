@@ -1,5 +1,7 @@
 """Port forwarding needs what an exec needs."""
 
+from dataclasses import replace
+
 import pytest
 
 from common.access.caller import NodeScope
@@ -14,10 +16,21 @@ REFUSED = [
 ]
 
 
-@pytest.mark.parametrize("method", ["GET", "POST"])
-async def test_it_needs_the_grant_and_a_task_within_the_grants(api, method):
+@pytest.mark.parametrize(
+    ("method", "action"), [("GET", "forward"), ("POST", "forward"), ("POST", "probe")]
+)
+async def test_it_needs_the_grant_and_a_task_within_the_grants(api, method, action):
     for caller, stack, expected, reason in REFUSED:
-        request = f"{method} /swarmd/containers/{stack}_web.1/forward"
+        request = f"{method} /swarmd/containers/{stack}_web.1/{action}"
         status, text = await api.send(caller, request, port="80")
 
         assert (status, reason in text) == (expected, True), text
+
+
+async def test_a_probe_of_a_rehearsal_needs_no_grant_and_takes_only_a_route(api):
+    caller = replace(deployer(scope=COVERED), rehearsals=("shop",))
+    request = "POST /swarmd/containers/shop_web.1/probe"
+    for host, path in (("a.test\r\nX: y", ""), ("a.test", "/a b"), ("", "")):
+        status, text = await api.send(caller, request, port="80", host=host, path=path)
+
+        assert (status, "invalid host" in text) == (400, True), text
