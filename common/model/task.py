@@ -241,8 +241,8 @@ class BlockedEndpoints:
 
     addresses: tuple[str, ...] = ()
     """The addresses of all nodes."""
-    ports: tuple[tuple[str, int], ...] = ()
-    """The protocols and ports that are blocked at each address."""
+    ports: tuple[PortConfig, ...] = ()
+    """The published ports, which are blocked at each address."""
     names: tuple[str, ...] = ()
     """The host names of the routes. They may lead to a NAT gateway or a proxy whose address no node knows."""
 

@@ -141,7 +141,7 @@ def check_rehearsal(
 ) -> None:
     """It reaches all that an open clone reaches, except the ports and routes of its source."""
     manager, outside = cluster["m1"], cluster.switch.address
-    nat = str(ipaddress.ip_address(outside) + 200)
+    nat = str(ipaddress.ip_address(outside) - 1)
     run("ip", "-n", cluster.switch.namespace, "addr", "add", nat, "dev", "lo")
     manager.ctl("node", "update", "--label-add", f"swarmd.public-address={nat}", "m1")
     check = service(command="false", deploy={"labels": {"swarmd.rehearse.check": "true"}})

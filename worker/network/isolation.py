@@ -48,7 +48,7 @@ def isolation_rules(own: Sequence[Attachment]) -> str:
 def blocking_rules(blocked: BlockedEndpoints, host_addresses: Sequence[str]) -> str:
     """The nftables commands that replace the table. Only this host knows the addresses of its bridges."""
     addresses = sorted({*blocked.addresses, *host_addresses})
-    ports = ", ".join(f"{protocol} . {port}" for protocol, port in blocked.ports)
+    ports = ", ".join(f"{port.protocol.value} . {port.published_port}" for port in blocked.ports)
     rules = ['oifname "lo" accept']
     for family, is_ipv6 in (("ip", False), ("ip6", True)):
         if listed := ", ".join(address for address in addresses if (":" in address) is is_ipv6):

@@ -44,11 +44,11 @@ def _endpoints(state: State, stack: str) -> BlockedEndpoints | None:
     published = (port for service in services for port in _ports(state, service))
     # Agents report some of these, and an invalid number would invalidate the rules.
     ports = {
-        (port.protocol.value, port.published_port)
+        (port.protocol, port.published_port)
         for port in published
         if 0 < port.published_port < 1 << 16
     }
-    ports.update((Protocol.TCP.value, port) for port in PORTS if names)
+    ports.update((Protocol.TCP, port) for port in PORTS if names)
     if not ports:
         return None
     addresses = {
@@ -57,7 +57,9 @@ def _endpoints(state: State, stack: str) -> BlockedEndpoints | None:
         for address in (*source_addresses(node), *public_addresses(node))
     }
     return BlockedEndpoints(
-        addresses=tuple(sorted(addresses)), ports=tuple(sorted(ports)), names=tuple(sorted(names))
+        addresses=tuple(sorted(addresses)),
+        ports=tuple(PortConfig(protocol=kind, published_port=port) for kind, port in sorted(ports)),
+        names=tuple(sorted(names)),
     )
 
 

@@ -11,7 +11,7 @@ from cli.swarmctl.compose.rehearsal import Asked, rehearse_and_deploy
 from cli.swarmctl.compose.run import Options, Waiting
 from cli.swarmctl.errors import FailureError, failure
 from common.errors import InvalidInputError
-from common.features import REWINDS
+from common.features import REWINDS, SUPPORTED
 from common.model.service import Outcome
 from tests.cli.swarmctl.compose.test_rehearsal_plan import images  # noqa: F401 - a fixture
 from tests.cli.swarmctl.compose.test_settings import shop  # noqa: F401 - a fixture
@@ -20,7 +20,10 @@ pytestmark = pytest.mark.usefixtures("images")
 
 
 @pytest.fixture
-def rehearse(shop, folder):
+async def rehearse(shop, folder):
+    for node in list(shop.state.nodes.values()):
+        await shop.store(replace(node, description=replace(node.description, features=SUPPORTED)))
+
     async def rehearse(keys="", **asked):
         project = folder.load(f"services: {{web: {{image: 'a:1', {keys}}}}}")
 
