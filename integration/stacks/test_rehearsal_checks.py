@@ -58,6 +58,7 @@ def shop(*, has_old_worker: bool = False) -> Iterator[Deploy]:
         cluster.start()
         cluster.form(("m1",), ("w1",))
         cluster["w1"].import_hello("1")
+        cluster["m1"].ctl("swarm", "update", "--api-port", "2376")
         file = cluster.directory / "ci.tar"
         rights = (
             "--role",
