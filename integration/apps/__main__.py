@@ -9,6 +9,7 @@ import tempfile
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
+from itertools import groupby
 from pathlib import Path
 
 from integration.apps import images
@@ -25,20 +26,20 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     archives = images.archives()
     directory = Path(tempfile.mkdtemp(prefix="swarmd-apps-"))
-    trial = Trial(Swarm(f"apps{os.getpid()}", directory), options.rounds)
-    say(f"starting the lab {trial.swarm.name}; logs are in {directory}")
+    trials: list[Trial] = []
     try:
-        with trial.swarm.running(
-            keep=options.keep, rented=options.rented, wrong_clocks=options.wrong_clocks
-        ):
-            for archive in archives:
-                trial.swarm.lab("load", archive)
-            _run(trial, [name for name in STEPS if name in chosen])
-        for traceback in sorted(trial.swarm.tracebacks()):
-            trial.fail(f"a traceback in the log of {traceback}")
+        in_order = (name for name in STEPS if name in chosen)
+        for hosts, steps in groupby(in_order, lambda name: STEPS[name].hosts):
+            (logs := directory / "-".join(hosts)).mkdir()
+            trials.append(
+                Trial(Swarm(f"apps{os.getpid()}-{len(hosts)}", logs, hosts), options.rounds)
+            )
+            _run_in_lab(trials[-1], list(steps), archives, options)
     finally:
-        print(f"\n{table(trial.rows)}\n", *(f"FAILED: {one}" for one in trial.faults), sep="\n")
-    if trial.faults:
+        rows = [row for trial in trials for row in trial.rows]
+        faults = [f"FAILED: {fault}" for trial in trials for fault in trial.faults]
+        print(f"\n{table(rows)}\n", *faults, sep="\n")
+    if faults:
         return 1
     if not options.keep:
         shutil.rmtree(directory)
@@ -64,6 +65,19 @@ def _options() -> argparse.Namespace:
     if options.rounds < 1:
         parser.error("--rounds must be at least 1")
     return options
+
+
+def _run_in_lab(
+    trial: Trial, steps: Sequence[str], archives: Sequence[Path], options: argparse.Namespace
+) -> None:
+    swarm = trial.swarm
+    say(f"starting the lab {swarm.name}; logs are in {swarm.directory}")
+    with swarm.running(keep=options.keep, rented=options.rented, wrong_clocks=options.wrong_clocks):
+        for archive in archives:
+            swarm.lab("load", archive)
+        _run(trial, steps)
+    for traceback in sorted(swarm.tracebacks()):
+        trial.fail(f"a traceback in the log of {traceback}")
 
 
 def _run(trial: Trial, steps: Sequence[str]) -> None:

@@ -1,6 +1,7 @@
 """Compares what an application has acknowledged with what it has now."""
 
 import time
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from integration.apps.application import Application
@@ -32,6 +33,10 @@ class Judge:
         self._application = application
         self._reported: set[str] = set()
         self._checked_at = 0.0
+
+    def excuse(self, given_up: Iterable[str]) -> None:
+        """A rewind has removed these writes on purpose."""
+        self._reported.update(given_up)
 
     def check(self, cut: PowerCut | None = None, *, everything: bool = False) -> Verdict:
         """Only a power cut may lose writes, and only the last ones before it."""

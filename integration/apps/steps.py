@@ -13,6 +13,7 @@ from integration.apps.logs import ship_logs
 from integration.apps.lost_hosts import lose_hosts
 from integration.apps.passwords import change_password
 from integration.apps.rehearsals import rehearse
+from integration.apps.rewinds import rewind, rewind_on_one_host
 from integration.apps.search import search
 from integration.apps.swarm import HOSTS
 from integration.apps.trial import Trial
@@ -22,6 +23,8 @@ from integration.apps.upgrade import upgrade
 def deploy(trial: Trial) -> None:
     """The start of every run, before the clients write. A deploy needs no grant for ``exec``; later commands do."""
     trial.each(lambda one: one.check_out())
+    if len(trial.swarm.host_names) == 1:  # as the examples' READMEs say
+        trial.each(lambda application: application.edit("compose.yaml", ", protect: true", ""))
     trial.each(lambda one: one.deploy())
     for one in trial.applications:
         one.connect()
@@ -78,6 +81,8 @@ def drain(trial: Trial) -> None:
 class Step(NamedTuple):
     run: Callable[[Trial], None]
     needs: tuple[str, ...] = ()
+    hosts: tuple[str, ...] = HOSTS
+    """Steps with the same hosts share a lab."""
 
 
 STEPS = {
@@ -85,6 +90,7 @@ STEPS = {
     "config": Step(change_config),
     "protect": Step(protect),
     "rehearse": Step(rehearse, needs=("protect",)),
+    "rewind": Step(rewind, needs=("protect",)),
     "backup": Step(backup),
     "dump": Step(dump, needs=("backup",)),
     "password": Step(change_password, needs=("backup",)),
@@ -94,5 +100,6 @@ STEPS = {
     "upgrade": Step(upgrade),
     "logs": Step(ship_logs),
     "search": Step(search),
+    "one-host": Step(rewind_on_one_host, hosts=HOSTS[:1]),
 }
 """In the order in which they run, under continuous writes."""

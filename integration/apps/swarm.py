@@ -1,4 +1,4 @@
-"""A lab of three managers with disks of their own, and its administrator."""
+"""A lab of managers with disks of their own, and its administrator."""
 
 import functools
 import shutil
@@ -24,8 +24,8 @@ _LOGGED_NEWLINE = r"\n"
 class Swarm:
     """Users reach it from outside, with credentials. Only the test's observations use the hosts' sockets."""
 
-    def __init__(self, name: str, directory: Path) -> None:
-        self.name, self.directory = name, directory
+    def __init__(self, name: str, directory: Path, host_names: tuple[str, ...]) -> None:
+        self.name, self.directory, self.host_names = name, directory, host_names
         self.admin = User(directory, REPOSITORY, name, directory / "admin.tar")
         self._root = User(directory, directory)
         self._off: set[str] = set()
@@ -33,10 +33,12 @@ class Swarm:
     @contextmanager
     def running(self, *, keep: bool, rented: bool, wrong_clocks: bool) -> Iterator[None]:
         flags = [*(["--rented"] if rented else []), *(["--clock", "0"] if wrong_clocks else [])]
-        self.lab("up", "--managers", "3", "--workers", "0", "--disk", "8g", *flags)
+        managers = str(len(self.host_names))
+        self.lab("up", "--managers", managers, "--workers", "0", "--disk", "8g", *flags)
         try:
             for host, offset in WRONG_CLOCKS.items() if wrong_clocks else ():
-                self.lab("set", host, "--clock", offset)
+                if host in self.host_names:
+                    self.lab("set", host, "--clock", offset)
             records = Records()
             self.hosts = Lab(records.read(self.name), records).hosts
             self._admit_administrator()
@@ -69,7 +71,7 @@ class Swarm:
         """The last line of each traceback that a daemon has logged, once the lab has ended."""
         return {
             f"{host}: {line.rpartition(_LOGGED_NEWLINE)[2]}"
-            for host in HOSTS
+            for host in self.host_names
             for line in (self.directory / f"{host}.log").read_text(errors="replace").splitlines()
             if "Traceback (most recent call last)" in line
         }

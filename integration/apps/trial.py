@@ -24,7 +24,9 @@ SETTLE_SECONDS_MAX = 180.0
 class Trial:
     def __init__(self, swarm: Swarm, rounds: int) -> None:
         self.swarm, self.rounds = swarm, rounds
-        self.applications: list[Application] = [WordPress(swarm, "blog"), Gitea(swarm, "git")]
+        self.applications: list[Application] = [WordPress(swarm, "blog")]
+        if len(swarm.host_names) > 1:
+            self.applications.append(Gitea(swarm, "git"))
         self.judges = {one: Judge(one) for one in self.applications}
         self.backed_up: dict[Application, list[Write]] = {}
         """The writes that were acknowledged before the backup."""

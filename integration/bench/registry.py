@@ -37,6 +37,7 @@ MODULES: Mapping[str, str] = {
     "backup": "integration.bench.backup",
     "standby": "integration.bench.standby",
     "standby-sizes": "integration.bench.standby_sizes",
+    "rewind": "integration.bench.rewind",
     "clone": "integration.bench.clone",
     "drill": "integration.bench.drill",
 }

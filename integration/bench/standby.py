@@ -67,12 +67,12 @@ def _this_release(gigabytes: float, seconds: int) -> Iterator[Row]:
         with lab.unthrottled(cluster):
             database.warm_up()
             lab.protect(cluster, "shop")
-        yield from _steady_rows(title, database, seconds)
+        yield from steady_rows(title, database, seconds)
         yield from _peak_rows(title, database, seconds)
         database.warm_up()
         with database.under_load(STEADY):
             _observe(cluster, seconds, 2 * seconds)  # the interval returns to that of this load
-            yield _loss_row(title, database)
+            yield loss_row(title, database)
 
 
 def _previous_release(gigabytes: float, seconds: int) -> Iterator[Row]:
@@ -87,12 +87,12 @@ def _previous_release(gigabytes: float, seconds: int) -> Iterator[Row]:
             database.warm_up()
             lab.protect(cluster, "shop")
         began = time.time()
-        yield from _steady_rows(title, database, seconds)
+        yield from steady_rows(title, database, seconds)
         with database.under_load(STEADY):
-            yield _loss_row(title, database, began)
+            yield loss_row(title, database, began)
 
 
-def _steady_rows(title: str, database: Database, seconds: int) -> Iterator[Row]:
+def steady_rows(title: str, database: Database, seconds: int) -> Iterator[Row]:
     database.warm_up()
     with database.under_load(STEADY) as transactions:
         pauses, commits = _observe(database.cluster, 2 * seconds, 4 * seconds)
@@ -123,7 +123,7 @@ def _application_rows(title: str, database: Database, seconds: Sequence[float]) 
     yield row("standby", f"{title}: hot pages in the cache", "%", [database.cached_percent()])
 
 
-def _loss_row(title: str, database: Database, writing_since: float = 0) -> Row:
+def loss_row(title: str, database: Database, writing_since: float = 0) -> Row:
     time.sleep(random.uniform(0, 10))
     written = time.time() - writing_since
     return row(

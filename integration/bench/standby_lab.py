@@ -1,4 +1,4 @@
-"""The rented lab of ``bench standby``, with PostgreSQL in it. Costs and pauses are read from the kernel."""
+"""The rented lab of ``bench standby`` and ``rewind``, with PostgreSQL. Costs and pauses are read from the kernel."""
 
 import contextlib
 import itertools
@@ -44,7 +44,7 @@ SOURCE, TARGET = "w1", "w2"
 CLIENTS = 4
 PAGE_BYTES, PAGES_PER_SCALE = 8192, 16667
 """With a fill factor of 10."""
-STEP_SECONDS_MAX = 600
+STEP_SECONDS_MAX = 1800
 CGROUPS = Path("/sys/fs/cgroup")
 MEMORY = Path("/dev/shm")
 """For the exec roots, which are in memory on a real host."""
@@ -86,10 +86,10 @@ def _daemon_cgroup(host: Host, controller: str) -> Path:
 
 
 @contextlib.contextmanager
-def rented_swarm(release: Release) -> Iterator[Cluster]:
+def rented_swarm(release: Release, disk_bytes: int = RENTED_DISK_BYTES) -> Iterator[Cluster]:
     """A manager and two workers."""
     name, hosts = f"swarmd-sb{os.getpid()}-{next(_lab_numbers)}", ("m1", SOURCE, TARGET)
-    with lab(name, hosts, disk_bytes=RENTED_DISK_BYTES, file_systems=("ext4",)) as cluster:
+    with lab(name, hosts, disk_bytes=disk_bytes, file_systems=("ext4",)) as cluster:
         cluster.set_conditions(dict.fromkeys(hosts, RENTED))
         for host in cluster.hosts.values():
             host.release, host.has_own_session = release, True
@@ -180,16 +180,16 @@ class Database:
             with path.open("rb") as file:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         (self._volume / "ready").touch()
-        self._wait_until_ready()
+        self.wait_until_ready()
 
     def warm_up(self) -> None:
         """The second read moves the hot pages to the kernel's active list."""
         scan = f"select count(*) from pgbench_accounts where ctid < '({self._hot_pages},0)';"
-        self._query(f"{scan} {scan} checkpoint")
+        self.query(f"{scan} {scan} checkpoint")
 
     def cached_percent(self) -> float:
         """Of the hot pages in the table's first file."""
-        table = self._query("select pg_relation_filepath('pgbench_accounts')")
+        table = self.query("select pg_relation_filepath('pgbench_accounts')")
         with Path(self._volume, "pgdata", table).open("rb") as file:
             pages = cached_pages(file.fileno(), 0, min(self._hot_pages * PAGE_BYTES, 1024**3))
         return 100 - 100 * pages.count(0) / len(pages)
@@ -219,15 +219,15 @@ class Database:
         cut_at = time.time()
         self.cluster.power_cut(SOURCE)
         self._host = self.cluster[TARGET]
-        self._wait_until_ready()
+        self.wait_until_ready()
         newest = "select extract(epoch from max(mtime)::timestamptz) from pgbench_history"
-        return cut_at - float(self._query(newest))
+        return cut_at - float(self.query(newest))
 
-    def _wait_until_ready(self) -> None:
+    def wait_until_ready(self) -> None:
         command = self._command("pg_isready", "--quiet")
         wait_for("the database", lambda: subprocess.call(command) == 0, seconds=180)
 
-    def _query(self, sql: str) -> str:
+    def query(self, sql: str) -> str:
         command = self._command("psql", "-Atqc", sql)
         done = subprocess.run(command, capture_output=True, timeout=STEP_SECONDS_MAX, check=False)
         assert done.returncode == 0, done.stderr.decode()
