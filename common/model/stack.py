@@ -221,7 +221,7 @@ class Release(Stored):
         return self.rewind is not None and self.rewind.is_committed
 
     @property
-    def holds_stack(self) -> bool:
+    def locks_stack(self) -> bool:
         """Whether it is a rewind during which no task of the stack may run."""
         is_early = self.rewind is not None and self.rewind.phase is not RewindPhase.STARTING
         return is_early and self.outcome is Outcome.PENDING

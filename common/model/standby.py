@@ -191,7 +191,7 @@ class Standby(Stored):
     """A committed one stays until both nodes have applied it."""
     stack: str = ""
     """The stack whose restore points it keeps."""
-    held_by: str = ""
+    locked_by: str = ""
     """The release that is rewinding its volumes."""
 
     def is_done(self, report: StandbyProgress) -> bool:
@@ -201,9 +201,9 @@ class Standby(Stored):
         )
 
     @property
-    def is_held(self) -> bool:
+    def is_locked(self) -> bool:
         """Whether nothing but a rewind or a recovery may use its volumes, or end it."""
-        return bool(self.held_by or (self.rewind and not self.is_done(self.source)))
+        return bool(self.locked_by or (self.rewind and not self.is_done(self.source)))
 
     @property
     def owes_point(self) -> bool:

@@ -58,13 +58,13 @@ class Rewinds:
         unavailable = points.why_unavailable(state, name)
         found = [] if unavailable else points.instants(state, name)
         periods = {instant.period.id: instant.period for instant in found if instant.period}
-        obstacles = {key: why_not_restorable(state, period) for key, period in periods.items()}
+        reasons = {key: why_not_restorable(state, period) for key, period in periods.items()}
         notes = [unavailable, *(missing.text for missing in missing_points(state, name))] + [
             f"restore points of release {periods[key].release} are left out: {why}"
-            for key, why in obstacles.items()
+            for key, why in reasons.items()
             if why
         ]
-        usable = (item for item in found if item.period and not obstacles[item.period.id])
+        usable = (item for item in found if item.period and not reasons[item.period.id])
         return json_response(
             {
                 "Points": [self._rendered(state, instant) for instant in usable],

@@ -26,7 +26,6 @@ from manager.orchestrator.slots import (
     has_ended,
     was_just_assigned,
 )
-from manager.orchestrator.steps import remove
 from manager.orchestrator.task_reaper import HistoryView
 from manager.orchestrator.views import decided
 from manager.store.decision import INLINE_TASKS_MAX, Decision, Deferred, NewId
@@ -101,6 +100,8 @@ class RemovedServicesLoop:
         """Removes the tasks of a deleted service."""
         if key in state.services:
             return _NOTHING
+        from manager.orchestrator.steps import remove  # noqa: PLC0415 - only on a leader with services
+
         tasks = list(state.tasks_of_service(key))
         removal = Deferred(lambda: Decision(changes=remove(tasks)))
         return removal if len(tasks) > INLINE_TASKS_MAX else removal.decide()

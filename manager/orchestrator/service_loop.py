@@ -102,10 +102,10 @@ class ServiceLoop:
                 concerned = self._note_service(state, service, changed)
                 return self._and_waiting(concerned, service.spec.name)
             case Release(stack=stack, rewind=rewind):
-                held = [item.id for item in state.services_by_stack.of(stack)] if rewind else []
-                for service_id in held:
+                locked = [item.id for item in state.services_by_stack.of(stack)] if rewind else []
+                for service_id in locked:
                     self._changed.note_service(service_id)
-                return self._and_waiting(held, stack_key(stack))
+                return self._and_waiting(locked, stack_key(stack))
             case Node(id=node_id):
                 return self._note_node(state, node_id, changed)
             case Cluster() as cluster:
@@ -131,10 +131,10 @@ class ServiceLoop:
         if service is None:
             self._forget(key)
             return Decision()
-        if (release := pending_release(state, stack_of(service))) and release.holds_stack:
-            from manager.orchestrator import held_stacks  # noqa: PLC0415 - only in a rewind
+        if (release := pending_release(state, stack_of(service))) and release.locks_stack:
+            from manager.orchestrator import locked_stacks  # noqa: PLC0415 - only in a rewind
 
-            return held_stacks.decide(state, service, now)
+            return locked_stacks.decide(state, service, now)
         slots = self._changed.take(key, now)
         if _becomes_migration(state, service):
             view = ServiceView(service=service, tasks=state.tasks_of_service(key), nodes={})

@@ -130,12 +130,12 @@ def _of_moves(state: State, names: Iterable[str]) -> Iterator[VolumeLock]:
 def _of_rewinds(state: State, names: Iterable[str]) -> Iterator[VolumeLock]:
     for name in names:
         for standby in state.standbys_by_volume.of(name):
-            if standby.is_held:
+            if standby.is_locked:
                 yield VolumeLock(name, standby.source_id, f"volume {name} is being rewound")
 
 
-def why_held(state: State, names: Iterable[str]) -> str:
-    """Names a volume that a rewind holds; "" if there is none."""
+def why_rewinding(state: State, names: Iterable[str]) -> str:
+    """Names a volume that a rewind locks; "" if there is none."""
     return next((lock.reason for lock in _of_rewinds(state, names)), "")
 
 
@@ -308,7 +308,7 @@ def changes_locks(old: object, new: object) -> bool:
         case VolumeMove() as moving, VolumeMove() as move:
             return moving.stops_users != move.stops_users
         case Standby() as former, Standby() as standby:
-            return (former.outlook, former.is_held) != (standby.outlook, standby.is_held)
+            return (former.outlook, former.is_locked) != (standby.outlook, standby.is_locked)
         case _:
             return True
 
@@ -340,7 +340,7 @@ def locked_services(state: State, changed: Changed) -> Iterable[str]:  # noqa: P
         case Standby() as standby:
             both = (one for one in (changed.old, standby) if isinstance(one, Standby))
             locking = (
-                one for one in both if one.outlook is FailoverOutlook.IMMINENT or one.is_held
+                one for one in both if one.outlook is FailoverOutlook.IMMINENT or one.is_locked
             )
             return _mounting(state, (name for one in locking for name in one.names))
         case _:

@@ -21,7 +21,7 @@ from manager.volumes.claims import (
 from manager.volumes.deletion import Replacement, judge
 from manager.volumes.groups import VolumeGroup
 from manager.volumes.inventory import Inventory
-from manager.volumes.locks import why_held
+from manager.volumes.locks import why_rewinding
 from manager.volumes.needed_features import features_of_spec, features_to_run, features_to_store
 from manager.volumes.readers import belongs_to_readers, only_reads, stops_readers
 from manager.volumes.set_aside import name_after_move
@@ -41,7 +41,7 @@ def why_cannot_leave(state: State, group: VolumeGroup) -> str:
     for copy in group.copies:
         if is_missing(copy) or has_options(copy):
             return f"the content of volume {copy.name} is not on node {node_name(node)}"
-    return why_held(state, group.names) or _other_user(state, group, node)
+    return why_rewinding(state, group.names) or _other_user(state, group, node)
 
 
 def unsuitable_target(target: Node, services: Iterable[Service]) -> str:

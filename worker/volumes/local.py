@@ -201,7 +201,7 @@ class LocalVolumes:
         return self.is_task(container_id) and name not in self._writable.get(container_id, ())
 
     def is_being_written(self, name: str) -> bool:
-        """Whether files are being copied into the volume, a container is being given it, or a rewind holds it."""
+        """Whether files are being copied into the volume, a container is being given it, or a rewind locks it."""
         return name in self._writes or self.standbys.is_rewinding(name)
 
     def is_being_backed_up(self, name: str) -> bool:

@@ -35,7 +35,7 @@ from manager.store.state import State
 from manager.volumes.claims import is_missing, live_users, tasks_mounting
 from manager.volumes.groups import group_key_of
 from manager.volumes.histories import history_of, records_histories
-from manager.volumes.locks import is_locked, why_held
+from manager.volumes.locks import is_locked, why_rewinding
 
 ATTEMPTS_MAX: Final = 2
 RETRY_SECONDS: Final = 3.0
@@ -236,7 +236,7 @@ def _reason_to_wait(state: State, part: BackupPart) -> tuple[str, float]:
     copies = (state.volumes.copy(name, node.id) for name in _names(part))
     if any(copy.move_id for copy in copies if copy is not None):
         return "it is still being moved to another node", MOVE_WAIT_SECONDS
-    if reason := why_held(state, _names(part)):
+    if reason := why_rewinding(state, _names(part)):
         return reason, MOVE_WAIT_SECONDS
     if node.status.state is not NodeState.READY:
         return f"node {node_name(node)} is not connected", TASK_WAIT_SECONDS

@@ -46,7 +46,7 @@ from manager.volumes.claims import (
 )
 from manager.volumes.groups import suits_all
 from manager.volumes.histories import history_id
-from manager.volumes.locks import is_locked, refuse_during_recovery, why_held
+from manager.volumes.locks import is_locked, refuse_during_recovery, why_rewinding
 from manager.volumes.losses import is_awaited
 from manager.volumes.migrations import migrations_of
 from manager.volumes.standbys import is_used_by_move, standbys_of
@@ -312,7 +312,7 @@ def _check_is_readable(state: State, copy: VolumeCopy) -> None:
     reasons = {
         "is being moved": bool(copy.move_id),
         "is being restored": any(is_locked(state, one) for one in state.restore.named(copy.name)),
-        "is being rewound": bool(why_held(state, (copy.name,))),
+        "is being rewound": bool(why_rewinding(state, (copy.name,))),
         "is being created": copy.facts is None,
     }
     if why := next((why for why, applies in reasons.items() if applies), ""):

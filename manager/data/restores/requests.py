@@ -49,7 +49,7 @@ from manager.volumes.histories import (
 )
 from manager.volumes.inventory import Inventory
 from manager.volumes.later_secrets import later_secret_warnings
-from manager.volumes.locks import refuse_during_recovery, why_held
+from manager.volumes.locks import refuse_during_recovery, why_rewinding
 from manager.volumes.migrations import lacks_migration, migrations_of
 from manager.volumes.node_volumes import node_volumes
 
@@ -131,7 +131,7 @@ def start(
     names = [wanted.new_name or _target_name(one, backup, wanted) for one in saved]
     for name in names:
         refuse_during_recovery(state, name)
-        if why := why_held(state, (name,)):
+        if why := why_rewinding(state, (name,)):
             raise ConflictError(why, hint="try again afterwards")
     if (joined := _join_active(state, saved, sources, names)) is not None:
         return joined

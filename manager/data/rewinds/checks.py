@@ -40,11 +40,11 @@ def why_no_point(state: State, stack: str) -> str:
 
 def why_no_rewind(state: State, stack: str) -> str:
     """Why the volumes cannot be rewound now; "" if they can."""
-    found = (why for item in standbys_with_points(state, stack) for why in _obstacles(state, item))
+    found = (why for item in standbys_with_points(state, stack) for why in _refusals(state, item))
     return why_no_point(state, stack) or next(found, "")
 
 
-def _obstacles(state: State, standby: Standby) -> Iterator[str]:
+def _refusals(state: State, standby: Standby) -> Iterator[str]:
     copies = source_copies(state, standby)
     if standby.joining or len(copies) < len(standby.volumes):
         yield f"the standby of volume {standby.names[0]} is adapting to other volumes: try again afterwards"

@@ -46,7 +46,7 @@ class RewindLoop:
         decision = periods.record(state, key, now, new_id, is_needed=is_needed)
         if decision.changes or release is None:
             return decision
-        if release.rewind and release.holds_stack:
+        if release.rewind and release.locks_stack:
             return transitions.advance(state, release, release.rewind, now, new_id)
         if is_needed:
             return release_points.take(state, release, point_wait.WAIT_SECONDS_MAX, now)

@@ -85,7 +85,7 @@ def _changed_at(service: Service) -> Iterator[float]:
 def _is_at_rest(state: State, stack: str) -> bool:
     """An update may wait for days: for its promotion, or for a migration that has failed."""
     release = pending_release(state, stack)
-    if release and (release.is_applying or release.holds_stack or not release.is_submitted):
+    if release and (release.is_applying or release.locks_stack or not release.is_submitted):
         return False
     return not any(
         (is_migration(service) and pending_run(service))
@@ -116,7 +116,7 @@ def _with_services(state: State, period: StackPeriod, services: list[Service]) -
 
 def _trim(state: State, stack: str, seconds: float, now: float) -> Decision:
     release = pending_release(state, stack)
-    if release and release.holds_stack:
+    if release and release.locks_stack:
         return Decision()
     ended = [period for period in periods_of(state, stack) if period.ended_at]
     dropped = [period for period in ended if period.ended_at + seconds <= now]

@@ -1,4 +1,4 @@
-"""What a rewind waits for while it holds its stack."""
+"""What a rewind waits for while it locks its stack."""
 
 from common.model.stack import Release, Rewind, RewindPhase
 from common.text.wording import named
@@ -16,12 +16,12 @@ def awaited_step(state: State, release: Release, rewind: Rewind) -> str:
     return f"the earlier data of {volumes} to be {'written' if rewind.is_committed else 'prepared'}"
 
 
-def obstacles(state: State, rewind: Rewind) -> tuple[str, ...]:
+def delays(state: State, rewind: Rewind) -> tuple[str, ...]:
     """What delays a rewind that can no longer be given up."""
     found = []
     for group in rewind.groups if rewind.is_committed else ():
         standby = state.standbys.get(group.standby_id)
-        if standby and standby.is_held and is_node_lost(state, standby.source_id):
+        if standby and standby.is_locked and is_node_lost(state, standby.source_id):
             host = name_of_node(state, standby.source_id)
             found.append(
                 f"node {host} is down: the rewind continues when it returns, after a failover, "

@@ -50,7 +50,7 @@ def running_tasks(state: State, stack: str) -> list[Task]:
 
 
 def advance(state: State, release: Release, rewind: Rewind, now: float, new_id: NewId) -> Decision:
-    """The next transition of a release that ``holds_stack``."""
+    """The next transition of a release that ``locks_stack``."""
     changes = _Step(state, release, rewind, now, new_id).changes()
     return Decision(changes=tuple(changes), look_again_at=now + POLL_SECONDS)
 
@@ -67,11 +67,11 @@ class _Step:
     def changes(self) -> list[Change]:
         if self._rewind.is_committed:
             return self._await_data()
-        if why := self._obstacle():
+        if why := self._why_impossible():
             return self._fail(why)
         return self._stop() if self._rewind.phase is RewindPhase.STOPPING else self._commit()
 
-    def _obstacle(self) -> str:
+    def _why_impossible(self) -> str:
         state, release = self._state, self._release
         if release.created_at <= rolled_back_at(state):
             return "the swarm was rolled back to a snapshot"
@@ -86,7 +86,7 @@ class _Step:
 
     def _stop(self) -> list[Change]:
         state, release = self._state, self._release
-        if any(standby.held_by != release.id for standby in self._standbys.values()):
+        if any(standby.locked_by != release.id for standby in self._standbys.values()):
             return []
         if tasks := running_tasks(state, release.stack):
             # Tasks without a route stop after those with one.

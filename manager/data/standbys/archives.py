@@ -99,7 +99,7 @@ def _with_successor(state: State, archive: PointArchive, busy: set[str]) -> Poin
     if after.error or (successor := _successor(state, after)) is None or successor.id in busy:
         return after
     busy.add(successor.id)
-    is_free = not (successor.is_held or successor.rewind or may_become_volumes(state, successor))
+    is_free = not (successor.is_locked or successor.rewind or may_become_volumes(state, successor))
     is_ready = is_free and not is_node_lost(state, archive.node_id)
     return replace(after, successor_id=successor.id) if is_ready else after
 

@@ -50,7 +50,7 @@ class StandbyPlacementLoop:
         from manager.data.standbys.placement import place  # noqa: PLC0415 - only with standbys
 
         if (
-            any(standby.is_held for standby in state.standbys_by_source.of(key))
+            any(standby.is_locked for standby in state.standbys_by_source.of(key))
             and key in state.nodes
         ):
             return Decision()  # its order must reach the source, even without its target
@@ -145,7 +145,7 @@ def _outline(standby: Standby) -> object:
         standby.is_complete,
         standby.failures,
         standby.avoided,
-        standby.is_held,
+        standby.is_locked,
     )
 
 

@@ -1,4 +1,4 @@
-"""What a standby derives from its stack: the restore points to keep, and whether a rewind holds it. Pure."""
+"""What a standby derives from its stack: the restore points to keep, and whether a rewind locks it. Pure."""
 
 from dataclasses import replace
 
@@ -17,7 +17,7 @@ def derived(state: State, standby: Standby) -> Standby:
     """Whatever ends a release also withdraws its requests here, except for a committed order."""
     stack = _stack(state, standby)
     release = pending_release(state, stack)
-    holder = release.id if release and release.holds_stack else ""
+    holder = release.id if release and release.locks_stack else ""
     request, order = standby.point_request, standby.rewind
     if not (
         request
@@ -26,12 +26,12 @@ def derived(state: State, standby: Standby) -> Standby:
         and (holder or awaits_point(state, release))
     ):
         request = None
-    if order and (not holder or holder != standby.held_by):
+    if order and (not holder or holder != standby.locked_by):
         # The next sync repairs a standby without data.
         is_applied = standby.is_done(standby.target) or not standby.target.has_data
         if not order.is_committed or (is_applied and standby.is_done(standby.source)):
             order = None
-    after = replace(standby, stack=stack, held_by=holder, point_request=request, rewind=order)
+    after = replace(standby, stack=stack, locked_by=holder, point_request=request, rewind=order)
     return replace(after, point_terms=_terms(state, after) if stack else None)
 
 
@@ -52,7 +52,7 @@ def _terms(state: State, standby: Standby) -> PointTerms | None:
         return standby.point_terms
     pinned: list[str] = []
     for release in history_of(state, standby.stack):
-        if release.rewind and release.holds_stack:
+        if release.rewind and release.locks_stack:
             pinned += (group.point_id for group in release.rewind.groups)
         pinned += release.point.ids if release.point else ()
     pinned += [standby.point_request.sync_id] if standby.point_request else ()

@@ -73,7 +73,7 @@ def admit(state: State, caller: Caller, changes: Sequence[Change]) -> Admitted:
             admitted.append(change)
             continue
         old, new = _effect(ownership, change)
-        is_rewind = any(isinstance(item, Release) and item.holds_stack for item in (old, new))
+        is_rewind = any(isinstance(item, Release) and item.locks_stack for item in (old, new))
         if is_rewind and not ownership.has(Grant.PRIVILEGE, Privilege.REWIND):
             raise needs_grant(caller, "stack rewind", Grant.PRIVILEGE, Privilege.REWIND)
         if isinstance(new, Release) and old is None:

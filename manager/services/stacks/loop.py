@@ -72,7 +72,7 @@ class ReleaseLoop:
             _is_stopping(state, service_id) for service_id in release.stopping
         ):
             return Decision(changes=(Update(object=replace(release, held=(), stopping=())),))
-        if release.outcome is not Outcome.PENDING or release.holds_stack:
+        if release.outcome is not Outcome.PENDING or release.locks_stack:
             return Decision()
         if release.is_applying:
             from manager.services.stacks import apply  # noqa: PLC0415 - loaded on first use

@@ -104,8 +104,8 @@ def started(
 
 
 def refuse_during_rewind(state: State, name: str) -> None:
-    """Raises ``ConflictError`` while a rewind holds the stack: nothing can supersede that."""
-    if (release := pending_release(state, name)) and release.holds_stack:
+    """Raises ``ConflictError`` while a rewind locks the stack: nothing can supersede that."""
+    if (release := pending_release(state, name)) and release.locks_stack:
         raise ConflictError(
             f"stack {name} is being rewound by release {release.number}",
             hint="try again afterwards; `swarmctl status` shows what it waits for",

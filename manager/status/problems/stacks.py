@@ -9,7 +9,7 @@ from common.services.jobs import Kind, kind_of
 from common.services.revisions import current_revision, is_unfinished, revision_numbered
 from common.services.scaling import wants_no_tasks
 from manager.cluster.reasons import swarmctl
-from manager.data.rewinds.progress import awaited_step, obstacles
+from manager.data.rewinds.progress import awaited_step, delays
 from manager.orchestrator.spec_changes import does_same_work
 from manager.services.stacks.history import History, history_of, is_good, last_good, services_of
 from manager.status.problems.problem import ObjectType, Problem, Severity, listed, natural
@@ -20,7 +20,7 @@ def stack_problems(state: State, name: str) -> Iterator[Problem]:
     """Some services run what the latest release changed, and others do not. Any command that ends this clears it."""
     history = history_of(state, name)
     if history and (rewind := history[-1].rewind):
-        if history[-1].holds_stack:
+        if history[-1].locks_stack:
             awaited = awaited_step(state, history[-1], rewind)
             yield Problem(
                 type=ObjectType.STACK,
@@ -30,7 +30,7 @@ def stack_problems(state: State, name: str) -> Iterator[Problem]:
                 state="being rewound",
                 severity=Severity.WARNING,
                 command=swarmctl("stack history", name),
-                reasons=(f"waiting for {awaited}", *obstacles(state, rewind)),
+                reasons=(f"waiting for {awaited}", *delays(state, rewind)),
             )
             return
         history = [release for release in history if release.has_rewound or not release.rewind]

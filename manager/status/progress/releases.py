@@ -19,7 +19,7 @@ from common.services.depends_on import known_dependencies
 from common.services.jobs import Kind, is_per_node, kind_of, last_run
 from common.services.revisions import current_revision, is_rollback
 from manager.cluster.clock.display import shown_date_seconds
-from manager.data.rewinds.progress import awaited_step, obstacles
+from manager.data.rewinds.progress import awaited_step, delays
 from manager.orchestrator.convergence import Goal, moved_at, tasks_of_last_run
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.error_rate_result import WAITS
@@ -57,10 +57,10 @@ def status(state: State, query: Query, now: float) -> Status:
     release = state.releases.get(query.id)
     if release is None:
         raise NotFoundError(f"release {query.id[:100]} not found")
-    if release.rewind and release.holds_stack:
+    if release.rewind and release.locks_stack:
         awaited, warnings = (
             awaited_step(state, release, release.rewind),
-            obstacles(state, release.rewind),
+            delays(state, release.rewind),
         )
         return Status(
             "release", release.id, OperationState.RUNNING, waits_for=(awaited,), warnings=warnings

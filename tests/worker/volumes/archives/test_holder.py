@@ -77,7 +77,7 @@ async def test_a_move_waits_for_the_copy_and_deletes_it_if_it_fails(tmp_path):
         await eventually(lambda: on_disk(leader) == {"s1"})
 
 
-async def test_a_slow_copy_does_not_hold_up_an_activation(tmp_path, monkeypatch):
+async def test_a_slow_copy_does_not_delay_an_activation(tmp_path, monkeypatch):
     monkeypatch.setattr(holder, "_run_step", lambda *_, **__: asyncio.Event().wait())
     monkeypatch.setattr(target, "ARCHIVE_SECONDS_MAX", 0.1)
     async with with_points(tmp_path) as leader:
