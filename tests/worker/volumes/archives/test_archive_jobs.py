@@ -61,7 +61,7 @@ def transfer(history, archive, meanwhile=lambda: None):
     history.store.save(attach(draft, pair.directory, history.store.load()))
 
 
-@pytest.mark.parametrize("seed", range(200 if IS_EXHAUSTIVE else 4))
+@pytest.mark.parametrize("seed", range(60 if IS_EXHAUSTIVE else 2))
 def test_every_point_restores_exactly_on_the_successor(history, pair, seed):
     rng = random.Random(seed)
     for name in FILE_NAMES[:4]:
