@@ -644,7 +644,7 @@ class TaskRunner:
     async def _reserve_any(self, port: PortConfig) -> PortConfig:
         for _ in range(DYNAMIC_PORT_ATTEMPTS_MAX):
             tried = replace(port, published_port=self._deps.rng.choice(DYNAMIC_PORTS))
-            if self._deps.table.is_locked(tried):
+            if self._deps.table.is_held(tried):
                 continue
             try:
                 await self._deps.table.reserve([tried])
