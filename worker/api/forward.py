@@ -21,11 +21,11 @@ from common.engine_api.http import json_response
 from common.errors import ConflictError, InvalidInputError, TooManyRequestsError
 from common.protocol.forward_frames import CONNECTIONS_OF_ONE_CALLER_MAX, READ_BYTES, Channel
 from common.text.wording import and_more
-from worker.api import http_probe
 from worker.containers.engine import LocalEngine
 from worker.containers.record import Container, ContainerState
 from worker.dns.server import ADDRESS as NAME_SERVER
 from worker.kernel.net.listeners import Listener, ProcessNetwork
+from worker.router import http_probe
 
 CONNECTIONS_MAX: Final = 12
 """Of all callers. Fewer than the requests that a manager forwards to a node for all credentials."""

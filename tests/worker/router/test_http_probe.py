@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from worker.api.http_probe import HEAD_BYTES_MAX, request_head, status_of
+from worker.router.http_probe import HEAD_BYTES_MAX, request_head, status_of
 
 RESPONSES = {
     "an error": (b"HTTP/1.0 500 X\r\n\r\n", 500),
