@@ -28,6 +28,12 @@ UNCONFIRMED = {
     "worker/volumes/standbys/helper/journal.py": "journals",
     "worker/volumes/standbys/helper/trees.py:open_indexes": "a cache",
     "worker/volumes/standbys/source.py": "a cache",
+    "worker/volumes/standby_directory.py:discard_staged": "the journal of a withdrawn rewind",
+    "worker/volumes/standbys/rewind_source.py": "journals",
+    "worker/volumes/standbys/helper/point_jobs.py:restore_copy": "a journal",
+    "worker/volumes/clones/copier.py:_scratch": "a journal",
+    "worker/volumes/standbys/restore_points.py:note": "the user has turned restore points off",
+    "worker/volumes/standbys/archiving.py:scratch_directory": "an unfinished archive",
 }
 
 

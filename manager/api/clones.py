@@ -192,7 +192,7 @@ class Clones:
 
     def _point(self, store: ClientStore, stack: str, at: str) -> FromPoint:
         require_feature(store.state, "a clone from a restore point", REWINDS)
-        selector = Selector(at=calendar_time(store.state, at, self._clock.now()))
+        selector = Selector(at=calendar_time(store.state, at, self._clock.now()), is_for_data=True)
         instant = store.unfiltered(lambda state: chosen(state, stack, selector), "the clone")
         return FromPoint(points=instant.points, period=instant.period)
 

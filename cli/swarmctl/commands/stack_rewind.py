@@ -142,15 +142,29 @@ def _follow(
         raise
     finally:
         screen.close()
-    flag = f"--before-release {release.state['Release']}" if is_undo else "--undo"
-    way_back = f"`swarmctl stack rewind {flag} {stack}` takes that back."
     if not reason:
-        screen.say(f"The stack {stack} was rewound. {way_back}")
+        screen.say(
+            f"The stack {stack} was rewound. {_way_back(client, release, screen, is_undo=is_undo)}"
+        )
         return
     if release.read()["Outcome"] == "pending":
         raise failure(
             f"{reason}\nThe rewind continues in the background: see `swarmctl stack history {stack}`."
         )
     if release.state["Rewind"]["Committed"]:
+        way_back = _way_back(client, release, screen, is_undo=is_undo)
         raise failure(f"the stack {stack} was rewound, but did not converge: {reason}\n{way_back}")
     raise failure(f"the rewind failed: {reason}\n{_UNCHANGED}")
+
+
+def _way_back(client: Client, release: Release, screen: Screen, *, is_undo: bool) -> str:
+    """A node may have been lost meanwhile, and with it the point of the present."""
+    stack, number = release.state["Stack"], release.state["Release"]
+    found = Failover(Stopwatch()).call(
+        partial(client.get, f"/swarmd/stacks/{stack}/restore-points")
+    )
+    if all(point["BeforeRelease"] != number for point in found["Points"]):
+        screen.warn(found["Warnings"])
+        return "The restore point from before that is not available now."
+    flag = f"--before-release {number}" if is_undo else "--undo"
+    return f"`swarmctl stack rewind {flag} {stack}` takes that back."

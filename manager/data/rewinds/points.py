@@ -10,6 +10,7 @@ from common.errors import ConflictError, NotFoundError
 from common.model.rewind import RestorePoint
 from common.model.stack import Release, StackPeriod
 from common.model.standby import Standby
+from manager.data.standbys.archives import missing_points
 from manager.services.stacks.history import history_of, numbered
 from manager.services.stacks.point_wait import points_seconds
 from manager.store.state import State
@@ -22,7 +23,7 @@ MARGIN_SECONDS: Final = 1.0
 
 
 class Selector(NamedTuple):
-    """What the user has asked for; one field is set."""
+    """What the user has asked for."""
 
     at: float = 0.0
     """In calendar time."""
@@ -30,6 +31,8 @@ class Selector(NamedTuple):
     is_undo: bool = False
     key: str = ""
     """``Instant.key`` of a preview that the user has confirmed."""
+    is_for_data: bool = False
+    """With ``at``: a closer point wins even if its services are unknown."""
 
 
 class Instant(NamedTuple):
@@ -176,6 +179,8 @@ def chosen(state: State, stack: str, selector: Selector) -> Instant:
         found = [
             item for item in (*unknown, *known) if state.time.to_calendar(item.at) <= selector.at
         ]
+        if selector.is_for_data:
+            found.sort(key=lambda item: max(point.read_at for point in item.points.values()))
         what = "that old"
     else:
         release = _release(state, stack, selector)
@@ -184,6 +189,7 @@ def chosen(state: State, stack: str, selector: Selector) -> Instant:
             found = [item for item in known if item.at <= release.created_at]
         what = f"from before release {release.number}"
     if not found:
+        hint = next((missing.text for missing in missing_points(state, stack)), hint)
         raise NotFoundError(f"stack {stack} has no restore point {what}", hint=hint)
     return found[-1]
 
@@ -195,6 +201,11 @@ def _release(state: State, stack: str, selector: Selector) -> Release:
             return release
         raise NotFoundError(f"stack {stack} has no release {selector.before_release}", hint=hint)
     for release in reversed(history):
+        if release.rewind and not (release.has_rewound or release.rewind.is_undo):
+            raise ConflictError(
+                f"the last rewind of stack {stack} has changed nothing",
+                hint=f"`--before-release` undoes an earlier one: {hint}",
+            )
         if release.rewind and release.rewind.is_committed:
             if not release.rewind.is_undo:
                 return release

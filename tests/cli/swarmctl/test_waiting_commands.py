@@ -102,6 +102,7 @@ ANSWERS: dict[str, Any] = {
     "GET /swarmd/drill": {"Nodes": []},
     "GET /swarmd/releases/r1": RELEASE,
     "GET /swarmd/stacks/shop": {"Releases": [], "InUse": [], "KeptForRollback": [], "Clone": None},
+    "GET /swarmd/stacks/shop/restore-points": {"Points": [], "Warnings": []},
     "POST /nodes/w1/update": {},
     "POST /services/create": WRITTEN,
     "POST /services/s1/update": WRITTEN,

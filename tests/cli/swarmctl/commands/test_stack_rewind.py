@@ -64,9 +64,18 @@ def test_it_starts_the_point_that_it_has_shown_once(api, run, virtual_time):
 
 
 @pytest.mark.parametrize(
-    ("is_committed", "text"), [(False, "The data is unchanged"), (True, "rewind --undo shop")]
+    ("is_committed", "before", "text"),
+    [
+        (False, 43, "The data is unchanged"),
+        (True, 43, "rewind --undo shop"),
+        (True, 42, "not available now"),
+    ],
 )
-def test_a_failure_says_whether_the_data_has_changed(api, run, is_committed, text):
+def test_a_failure_says_whether_the_data_has_changed(api, run, is_committed, before, text):
+    api.answer(
+        "GET /swarmd/stacks/shop/restore-points",
+        {"Points": [POINT | {"BeforeRelease": before}], "Warnings": []},
+    )
     api.answer(REWIND, PLAN, RELEASE)
     api.answer("GET /swarmd/operations/release/r1", status(OperationState.FAILED, reason="why"))
     api.answer(
