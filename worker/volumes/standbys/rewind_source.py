@@ -1,6 +1,6 @@
 """The source's part of a rewind: locks the volumes, stages the target's journal, and replays it in place.
 
-1. The volume lock is durable before the volumes are compared with the present, so they stay as the journal expects them.
+1. The lock is durable before the volumes are compared with the present, so they stay as the journal expects them.
 2. Renaming ``staged`` to ``journal`` begins the replay. From then on it is finished, with or without an order.
 3. Deleting the volume lock ends it. The empty journal stays while the order does, and shows that it was applied.
 """

@@ -109,7 +109,7 @@ def read_step(file: IO[bytes]) -> Iterator[tuple[int, Record]]:
         else:
             offset, is_valid = record.offset, record.offset < size
         if not is_valid or offset < 0 or offset % BLOCK_BYTES:
-            raise _discarded(file)
+            raise _delete_damaged(file)
         yield position, record
         position = file.tell()
 
@@ -127,11 +127,11 @@ def _read_record(file: IO[bytes], position: int) -> Record | wire.Confirm:
         if xxh3_64_intdigest(body, position) == checksum:
             return decode(_Framed, body)[0]
     except (struct.error, CodecError, IndexError) as error:
-        raise _discarded(file) from error
-    raise _discarded(file)
+        raise _delete_damaged(file) from error
+    raise _delete_damaged(file)
 
 
-def _discarded(file: IO[bytes]) -> SystemFailureError:
+def _delete_damaged(file: IO[bytes]) -> SystemFailureError:
     """Deletes a damaged step, so that the points that need it are no longer reported."""
     Path(file.name).unlink(missing_ok=True)
     return SystemFailureError(f"the undo data in {file.name} is damaged")
@@ -206,7 +206,7 @@ class Overlay:
         query = "SELECT step, position FROM blocks WHERE node = ? ORDER BY offset"
         for step, position in self._db.execute(query, (number,)):
             if not isinstance(block := _read_record(self._steps[step], position), CompressedWrite):
-                raise _discarded(self._steps[step])
+                raise _delete_damaged(self._steps[step])
             yield block
 
     def records(self, parent: bytes = b"") -> Iterator[Record]:
