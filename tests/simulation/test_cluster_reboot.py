@@ -13,6 +13,7 @@ from cli.swarmctl.cluster.release import REMOTE, Release
 from cli.swarmctl.cluster.ssh import HostError
 from common.services.disconnect import is_leased
 from common.version import VERSION
+from manager.data.standbys.archives import MissingPoints
 from manager.status.progress import reboots
 from tests.simulation import virtual_swarmctl
 from tests.simulation.operated_swarm import DATABASE, Hosts, operated_swarm
@@ -248,3 +249,11 @@ def test_a_request_that_times_out_is_repeated(cluster, monkeypatch):
     monkeypatch.setattr(reboot, "follow", late_once)
     assert "All checks passed" in cluster.reboot("--dry-run")
     assert not errors
+
+
+@pytest.mark.parametrize("kind", ["lost", "transferring"])
+def test_missing_restore_points_are_one_warning_and_no_failure(cluster, monkeypatch, kind):
+    monkeypatch.setattr(reboots, "missing_points", lambda *_: [MissingPoints(kind, "missing")])
+    cluster.required = {"w2", "w3"}
+    assert cluster.reboot("--if-required").count("WARNING: missing") == 1
+    assert cluster.rebooted == ["w2", "w3"]
