@@ -33,7 +33,7 @@ class PointTerms:
     keep_seconds: Seconds
     """After ``unchanged_until``. It applies to all points."""
     pinned: tuple[str, ...] = ()
-    """Each of these syncs becomes a point, and is not thinned out. The latest is last, and is the last to give way."""
+    """Each of these syncs becomes a point, and is not thinned out."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -57,7 +57,8 @@ class StandbyProgress:
     image_error: str = ""
     """From the target: why it lacks one of the images. Syncs continue without it."""
     is_damaged: bool = False
-    """From the target: it has had a complete sync, which no longer passes its checks."""
+    """From the target: it has had a complete sync, which no longer passes its checks.
+    From the source: the result of a rewind differs from its point."""
     tracking: ChangeTracking | None = None
     """From the source; stored as ``Standby.tracking``. None from releases before 0.5.0."""
     points: tuple[RestorePoint, ...] = ()

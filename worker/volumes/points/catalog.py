@@ -120,6 +120,26 @@ def _is_thinned(point: RestorePoint, later: RestorePoint, now: float) -> bool:
     )
 
 
+def condensed(
+    entries: Sequence[Entry], sizes: Sequence[int], pinned: Collection[str]
+) -> tuple[Entry, ...]:
+    """Gives up one point between two large steps, whose ``sizes`` are in the order of the entries.
+
+    A long migration rewrites the same blocks every minute, and its steps would displace the point from before it.
+    Only steps of a similar size are merged, so that a block is not copied again for each further one.
+    """
+    least = sum(sizes) / POINTS_MAX
+    for at, pair in enumerate(() if any(merge_runs(entries)) else pairwise(sizes), 1):
+        is_inner = all(entry.is_listed for entry in entries[at - 1 : at + 2])
+        if (
+            is_inner
+            and min(pair) > max(least, max(pair) / 4)
+            and entries[at].point.id not in pinned
+        ):
+            return (*entries[:at], replace(entries[at], is_listed=False), *entries[at + 1 :])
+    return tuple(entries)
+
+
 def merge_runs(entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
     """Yields the entries from one point to the next, if others are between them."""
     listed = (at for at, entry in enumerate(entries) if entry.is_listed)

@@ -18,6 +18,7 @@ from typing_extensions import override
 from common.encoding.codec import CodecError, decode, encode
 from common.errors import ConflictError
 from common.system.files import NEW_SUFFIX, replace_durably
+from worker.volumes.disk import REWINDS
 from worker.volumes.points.catalog import Catalog, Entry
 from worker.volumes.standby_directory import StandbyDirectory
 from worker.volumes.transfer.space import DiskFullError, SpaceGuard, reserve_bytes
@@ -83,6 +84,12 @@ class PointStore:
                 return replace(catalog, entries=entries[at:])
         return catalog
 
+    def is_tight(self, size_bytes: int) -> bool:
+        """Whether steps of this size approach their budget, or will soon lack the room for a merge."""
+        disk = os.statvfs(self.path.parent)
+        free = disk.f_bavail * disk.f_frsize - 2 * reserve_bytes(disk)
+        return size_bytes > min(disk.f_blocks * disk.f_frsize * BUDGET_SHARE / 2, free / 2)
+
     def delete_others(self, kept: Collection[Path]) -> None:
         """Deletes all other steps, such as those of syncs that have failed."""
         for path in list(self._steps.glob("*/*")):
@@ -142,9 +149,22 @@ def evict(steps: Iterable[Path], wanted_bytes: int) -> None:
 
 
 def lacking_bytes(path: Path) -> int:
-    """How much the points must free. They leave twice the reserve of a transfer to syncs and applications."""
+    """How much the points of the standby at this path must free.
+
+    They leave twice the reserve of a transfer to syncs and applications. A journal may use half of that while it lasts.
+    """
     disk = os.statvfs(path)
-    return max(0, 2 * reserve_bytes(disk) - disk.f_bavail * disk.f_frsize)
+    lacking = 2 * reserve_bytes(disk) - disk.f_bavail * disk.f_frsize
+    if lacking > 0 and _has_journal(path.parent):
+        lacking -= reserve_bytes(disk)
+    return max(0, lacking)
+
+
+def _has_journal(standbys: Path) -> bool:
+    found = map(StandbyDirectory, (*standbys.iterdir(), *(standbys.parent / REWINDS).glob("*")))
+    return any(
+        path.exists() for item in found for path in (item.incoming, item.staged, item.journal)
+    )
 
 
 class EvictingGuard(SpaceGuard):

@@ -107,8 +107,6 @@ class RestorePoints:
     def _entry(self, generation: Generation, pair: PairTarget, *, is_current: bool) -> Entry:
         assigned, now = self._assigned(), self._now()
         began_at = pair.latest_sync.began.at if pair.latest_sync else self.seen_at or now
-        if assigned.rewind and assigned.rewind.id == generation.sync_id:
-            began_at = now
         digests = {
             name: digest
             for name, digest in generation.digests.items()
@@ -161,6 +159,11 @@ class RestorePoints:
                 self._assigned().id,
             )
         catalog = replace(catalog, entries=rules.retained(catalog.entries, terms, now))
+        if store.is_tight(self._size_bytes):
+            sizes = [sum(map(size_of, store.steps(pair))) for pair in pairwise(catalog.entries)]
+            catalog = replace(
+                catalog, entries=rules.condensed(catalog.entries, sizes, terms.pinned)
+            )
         if catalog != stored:
             store.save(catalog)
         steps = set(store.steps(catalog.entries))

@@ -10,6 +10,7 @@ from worker.volumes.points.catalog import (
     Catalog,
     Entry,
     advanced,
+    condensed,
     merge_runs,
     retained,
     without_inner,
@@ -81,3 +82,19 @@ def test_a_point_lacks_a_volume_that_has_joined_or_returned_later():
     catalog = synced(synced(Catalog(), 0, db=1, wal=1), 10, db=1)
     (point,) = synced(catalog, 20, db=1, wal=1, new=1).points(("db", "wal", "new"))
     assert point.lacks == ("new", "wal")
+
+
+@pytest.mark.parametrize(
+    ("sizes", "pinned", "left"),
+    [
+        ((1, 900, 1000), (), [0, 1, 3]),
+        ((1, 900, 1000), ("2",), [0, 1, 2, 3]),
+        ((1, 1, 1000), (), [0, 1, 2, 3]),
+        ((1000, 100, 1), (), [0, 1, 2, 3]),
+        ((0, 0, 0), (), [0, 1, 2, 3]),
+    ],
+)
+def test_only_a_point_from_the_middle_of_a_large_change_is_given_up(sizes, pinned, left):
+    points = (RestorePoint(id=str(at), began_at=at, read_at=at) for at in range(4))
+    entries = [Entry(point=point, digests={"db": point.id}, is_listed=True) for point in points]
+    assert times(Catalog(entries=condensed(entries, sizes, pinned))) == left
