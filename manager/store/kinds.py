@@ -245,6 +245,9 @@ class SwarmTables(Tables):
 
         self.archives = declare(PointArchive, "point_archive", REWINDS, DROP, KEEP)
         self.archives_by_stack = by_key(PointArchive, lambda archive: archive.stack)
+        self.ended_archives = by_keys(
+            PointArchive, lambda archive: (archive.stack,) if archive.ended_at else ()
+        )
         self.archives_by_party = by_keys(
             PointArchive, lambda archive: (archive.node_id, archive.successor_id)
         )

@@ -26,8 +26,6 @@ ENDED_MAX: Final = 32
 """The most archives of one stack whose standbys have ended."""
 HISTORIES_MAX: Final = 8
 """For each volume of an archive. Each failover adds one."""
-RECHECK_SECONDS: Final = 2.0
-"""How often an archive that waits is checked: a node may have returned, or its volumes may have been removed."""
 
 
 class MissingPoints(NamedTuple):
@@ -49,7 +47,11 @@ def decide(state: State, stack: str, now: float) -> Decision:
     ]
     busy: set[str] = set()
     for archive in archives:
-        if not seconds or archive in ended[ENDED_MAX:] or 0 < archive.ended_at <= now - seconds:
+        if (
+            not seconds
+            or archive in ended[ENDED_MAX:]
+            or (archive.ended_at and archive.ended_at + seconds <= now)
+        ):
             after = None
         elif archive.ended_at:
             after = _with_successor(state, archive, busy)
@@ -59,7 +61,8 @@ def decide(state: State, stack: str, now: float) -> Decision:
             changes.append(Delete(table="point_archive", id=archive.id, basis=archive.version))
         elif after != archive:
             changes.append(Update(object=after))
-    return Decision(changes=tuple(changes), look_again_at=now + RECHECK_SECONDS if ended else None)
+    expires_at = min((archive.ended_at + seconds for archive in ended), default=None)
+    return Decision(changes=tuple(changes), look_again_at=expires_at)
 
 
 def _newest_first(state: State, stack: str) -> list[PointArchive]:

@@ -115,7 +115,7 @@ class ArchiveLoop:
     """Passes restore points from one standby to the next; its key is the name of a stack."""
 
     name = "restore point archives"
-    kinds = (Standby, PointArchive)
+    kinds = (Standby, PointArchive, Stack, Node, VolumeCopy, Recovery)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -123,10 +123,11 @@ class ArchiveLoop:
         archived = (archive.stack for archive in state.archives.values())
         return sorted({*archived, *state.standbys_by_stack.keys()})
 
-    def touched(self, _state: State, changed: Changed) -> Iterable[str]:
-        """The stack of the object, before and after the change."""
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """The stack of a standby or an archive. Other changes matter only to the archives of ended standbys."""
         versions = (changed.old, changed.new)
-        return [item.stack for item in versions if isinstance(item, self.kinds) and item.stack]
+        own = [item.stack for item in versions if isinstance(item, Standby | PointArchive)]
+        return list(filter(None, own or state.ended_archives.keys()))
 
     def reconcile(self, state: State, key: str, now: float, _new_id: NewId) -> Decision:
         """Decides about the archives of one stack."""

@@ -32,6 +32,8 @@ BUSY_SECONDS: Final = 1.0
 """Until a busy source is asked again. No stream is held meanwhile."""
 REUSE_SECONDS_MAX: Final = 3.0
 """For the answer on a stream that was idle. A new one may find another path."""
+REWOUND_ARCHIVE_SECONDS_MAX: Final = 420.0
+"""After a rewind, only a restore point has the data from before it. The leader gives an activation ten minutes."""
 IMAGE_SECONDS_MIN: Final = 2.0
 IMAGE_SECONDS_MAX: Final = 300.0
 """The time between two checks of the images doubles up to this."""
@@ -191,10 +193,13 @@ class StandbyTarget(StandbyAttempt):
                 raise ConflictError("the rewind is incomplete, and will be retried")
 
     async def _activate(self, activation: AssignedActivation) -> None:
-        await self._deps.await_archive(self._copy.id, ARCHIVE_SECONDS_MAX)
-        async with Reserve(self._volumes.standbys.root.parent).room():
-            if (order := self.assigned.rewind) and order.is_committed:
+        reserve, seconds = Reserve(self._volumes.standbys.root.parent), ARCHIVE_SECONDS_MAX
+        if (order := self.assigned.rewind) and order.is_committed:
+            seconds = REWOUND_ARCHIVE_SECONDS_MAX
+            async with reserve.room():
                 await self._rewind.apply(order)
+        await self._deps.await_archive(self._copy.id, seconds)
+        async with reserve.room():
             await self._copy.activate(activation.keeps_as)
         _log.info("activated the standby of %s", ", ".join(activation.keeps_as))
 

@@ -9,10 +9,11 @@ import pytest
 from common.model.volume import MovePhase, TransferStage
 from common.protocol.volume_messages import AssignedArchive
 from tests.support.volume_nodes import eventually
-from tests.worker.volumes.points.test_rewinds import Time, with_points
+from tests.worker.volumes.points.test_rewinds import COMMITTED, ORDER, Time, errors, with_points
 from tests.worker.volumes.standbys.test_standbys import NAMES, move, reaches
 from worker.volumes.archives import holder
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
+from worker.volumes.points.store import PointStore
 from worker.volumes.standbys import target
 
 ARCHIVE = AssignedArchive(standby_id="s1", source_id="b", source_address="b")
@@ -94,3 +95,15 @@ async def test_an_archive_gives_way_to_a_full_disk(tmp_path, monkeypatch):
         assert on_disk(leader) == {ARCHIVE.id}
         monkeypatch.setattr(holder, "lacking_bytes", lambda _: 1)
         assert (await outcome(leader.b), on_disk(leader)) == ("their disk space was needed", set())
+
+
+async def test_an_activation_during_a_rewind_waits_to_keep_the_present(tmp_path, monkeypatch):
+    monkeypatch.setattr(target, "ARCHIVE_SECONDS_MAX", 0.0)
+    async with with_points(tmp_path) as leader:
+        assert not await errors(leader, ORDER)
+        leader.standby = replace(leader.standby, pair=None, rewind=COMMITTED)
+        assert not (await leader.activate(replace(ENDED, needs_copy=True))).error
+        await eventually(lambda: ARCHIVE.id in on_disk(leader))
+        store = PointStore(leader.b.volumes.standbys.directory(ARCHIVE.id))
+        kept = [point.id for point in store.restorable(store.load()).points(NAMES)]
+        assert (kept, leader.b.read("db")) == (["p1", "p2"], "one")

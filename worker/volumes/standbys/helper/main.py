@@ -8,11 +8,11 @@ import json
 import os
 import socket
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 sys.path.append(str(Path(__file__).resolve().parents[4]))
 
@@ -35,6 +35,17 @@ from worker.volumes.transfer.inodes import DIRECTORY
 from worker.volumes.transfer.process import CONTROL, run_helper, say
 
 Lines = Iterator[dict[str, Any]]
+_JOBS: Final[dict[str, tuple[Callable[..., None], str]]] = {
+    "merge": (point_jobs.merge, ""),
+    "scrub": (point_jobs.scrub, ""),
+    "stage": (point_jobs.stage, ""),
+    "receive": (point_jobs.receive, "target"),
+    "apply": (point_jobs.apply, ""),
+    "prepare": (archive_jobs.prepare, ""),
+    "send": (archive_jobs.send, "target"),
+    "fetch": (archive_jobs.fetch, "source"),
+}
+"""The jobs on restore points, each with the role of the other node if it talks to one."""
 
 
 def _send(lines: Lines, scratch: Path, connection: socket.socket) -> None:
@@ -87,12 +98,9 @@ def _replay(lines: Lines, scratch: Path, _connection: socket.socket) -> None:
 
 def _points(lines: Lines, _scratch: Path, connection: socket.socket) -> None:
     job = next(lines)
-    if job["name"] == "receive":
-        job["target"] = Peer(connection, "target")
-    if role := {"send": "target", "fetch": "source"}.get(job["name"]):
-        job["peer"] = Peer(connection, role)
-    module = point_jobs if hasattr(point_jobs, job["name"]) else archive_jobs
-    getattr(module, job.pop("name"))(StandbyDirectory(Path(job.pop("directory"))), **job)
+    work, role = _JOBS[job.pop("name")]
+    peers = [Peer(connection, role)] if role else []
+    work(StandbyDirectory(Path(job.pop("directory"))), *peers, **job)
     say(is_done=True)
 
 
