@@ -10,6 +10,7 @@ from typing import Final
 
 from common.model.node import is_down_or_removed
 from common.model.service import Global, Outcome, Service
+from common.model.stack import RewindPhase
 from common.model.task import Task, TaskState, is_serving, was_cut_off
 from common.releases.latest import latest_release, pending_release
 from common.routes.labels import LABEL
@@ -61,14 +62,14 @@ def expects_task(state: State, service: Service) -> bool:
 
 
 def _is_rewinding(service: Service, state: State) -> bool:
-    """A rewind removes all tasks. One that is given up ends before their successors exist."""
+    """A rewind removes all tasks. One that fails may end before their successors exist."""
     release = latest_release(state, stack_of(service))
     if release is None or release.rewind is None:
         return False
     tasks = (
         task for task in state.tasks_of_service(service.id) if task.desired_state < TaskState.REMOVE
     )
-    is_new = not any(map(has_ended, tasks)) and not release.rewind.is_committed
+    is_new = not any(map(has_ended, tasks)) and release.rewind.phase is not RewindPhase.STARTING
     return is_new or release.outcome is Outcome.PENDING
 
 

@@ -199,8 +199,13 @@ class OperatedRewinds(OperatedStack):
         """Whether each volume has one standby, which has the data of that time."""
         standbys = self.state.standbys.values()
         names = sorted(name for standby in standbys for name in standby.names)
-        return names == self.volumes_in_use() and all(
-            standby.target.points and standby.data_at >= since for standby in standbys
+        is_transferring = any(
+            item.ended_at and not item.error for item in self.state.archives.values()
+        )
+        return (
+            not is_transferring
+            and names == self.volumes_in_use()
+            and all(standby.target.points and standby.data_at >= since for standby in standbys)
         )
 
 

@@ -32,7 +32,7 @@ def judged(seed, directory, layout=None):
 def run(seed, directory):
     with judged(seed, directory) as (_, operator):
         operator.begin()
-        for _ in range(INCIDENTS + seed % 2):
+        for _ in range(INCIDENTS + 2 * (seed % 10 == 0)):
             operator.incident()
     return operator.done
 

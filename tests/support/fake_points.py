@@ -3,10 +3,11 @@
 from collections import defaultdict
 from dataclasses import dataclass, field
 
-from common.model.rewind import RestorePoint
+from common.model.rewind import RestorePoint, archive_id
 from common.model.standby import StandbyProgress
+from manager.data.standbys.archives import archive_assignments
 from tests.support.fake_disks import digest_of
-from worker.volumes.points.catalog import Catalog, Entry, advanced, retained
+from worker.volumes.points.catalog import Catalog, Entry, advanced, ended, retained
 
 STEP_SECONDS = 1.0
 
@@ -47,13 +48,30 @@ class FakePoints:
     def listed(self, assigned):
         key = assigned.target_id, assigned.id
         if assigned.point_terms is None:
-            self.chains.pop(key, None)
+            if archive_id(assigned.id) not in self._agents.world.state.archives:
+                self.chains.pop(key, None)
             return ()
         chain = self.chains[key]
         chain.entries = retained(
             chain.entries, assigned.point_terms, self._agents.world.store.now()
         )
         return Catalog(entries=chain.entries).points(assigned.volumes)
+
+    def receive_archives(self, node_id):
+        """Adds the points of ended standbys before those of their successors. Returns the reports."""
+        reports = {}
+        for archive in archive_assignments(self._agents.world.state, node_id):
+            if archive.target_id != node_id or not self._agents.is_ready(archive.source_id):
+                continue
+            old = self.chains.pop((archive.source_id, archive.standby_id), Chain())
+            new = self.chains[node_id, archive.successor_id]
+            first = new.entries[0].point.began_at
+            earlier = (
+                ended(entry, old.seen_at) for entry in old.entries if entry.point.read_at < first
+            )
+            new.entries, new.rows = (*earlier, *new.entries), old.rows | new.rows
+            reports[archive.id] = StandbyProgress(ended_id=archive.successor_id)
+        return reports
 
     def follow(self, assigned, now, *, is_target):
         """One node's report of the order's step; None while it works."""

@@ -12,6 +12,7 @@ from common.model.node import Node, NodeState
 from common.model.pair import PairReport
 from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
+from common.model.rewind import PointArchive
 from common.model.standby import Standby, StandbyProgress
 from common.model.task import may_run
 from common.services.disconnect import granting_standbys
@@ -58,7 +59,7 @@ class StandbyAgents:
     _unreported: set = field(default_factory=set)
     _since: dict = field(default_factory=dict)
     name = "simulated standbys"
-    kinds = (Node, Recovery, Standby, ReadCheck)
+    kinds = (Node, Recovery, Standby, ReadCheck, PointArchive)
     settle_seconds = 0.0
 
     def __post_init__(self):
@@ -88,7 +89,7 @@ class StandbyAgents:
         reports, due = self._reports[key], self._step_pairs(key, assigned.values(), now)
         for standby_id in sorted(self.stored[key].keys() - assigned.keys()):
             self._keep(key, standby_id, now)
-        local = self._local_sources[key]
+        local, received = self._local_sources[key], self.points.receive_archives(key)
         for one in assigned.values():
             report = reports.get(one.id, StandbyProgress())
             if not one.volumes:
@@ -102,7 +103,10 @@ class StandbyAgents:
                 report = self._follow(one, key, report, now) or report
             reports[one.id] = self._with_disk(one, report) if key == one.target_id else report
         changes = self._inventory_changes(state, key, now, new_id)
-        changes += (update.change(state) for update in standby_updates(state, key, reports, local))
+        changes += (
+            update.change(state)
+            for update in standby_updates(state, key, reports | received, local)
+        )
         if changes and self.pairs[key]:  # one entry cannot change a standby twice
             due = now
         changes = changes or self._pair_changes(state, key, now)

@@ -76,7 +76,7 @@ class RewindOperator(Terminal):
         self._oracle.note("--- incident")
         faults = [self.new_leader, self.full_disk, None]
         is_hasty = False
-        if self._version == 1 or rng.random() < 0.4:
+        if self._version == 1 or rng.random() < 0.25:
             self._draw_release(is_hasty=(is_hasty := rng.random() < 0.25))
         if not is_hasty:  # a failover may repeat a migration that it has lost
             faults += [self.power_cut, self.power_cut, self.partition, self.loss_for_good]

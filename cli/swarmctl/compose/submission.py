@@ -50,6 +50,7 @@ class Submission:
                 raise ReleaseEndedError(str(error)) from None
             raise failure(str(error)) from None
         state, steps.todo = release.state, {step.name: step for step in ordered}
+        steps.screen.warn(state.get("Warnings", ()))
         # The response to a repeated request has no effects.
         self._effects = {item["Name"]: item for item in (*state["Services"], *state["Effects"])}
         is_left_to_leader = not waits and state["Submitted"]

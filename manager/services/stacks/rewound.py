@@ -57,7 +57,7 @@ def _with_present_ids(state: State, period: StackPeriod, spec: ServiceSpec) -> S
 def why_not_restorable(state: State, period: StackPeriod | None) -> str:
     """Why the services of a period cannot be written; "" if they can."""
     if period is None:
-        return "its services of that time are no longer known"
+        return "its services of that time are no longer known, or a release was changing them"
     for member in members_of(state, period):
         if why := why_member_not_restorable(state, period.stack, member):
             return f"service {member.name}: {why}"

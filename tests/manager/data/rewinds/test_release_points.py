@@ -38,8 +38,8 @@ def test_a_release_without_a_point_warns_and_continues(released, reason):
     site, operator = released()
     OBSTACLES[reason](site)
     began = site.now()
-    output = operator.deploy(compose(2), "--detach")[1]
+    output = operator.deploy(compose(2), *["--detach"] * (reason != "is down"))[1]
     [warning] = (line for line in output.splitlines() if "from just before release 2" in line)
     assert reason in warning
-    site.wait(began + 19 - site.now())
+    site.wait(max(0, began + 19 - site.now()))
     assert site.versions()["web"] == 2

@@ -95,12 +95,13 @@ def test_a_point_has_the_changes_of_other_clients(released):
     def update(image):
         operator.command(f"service update -d --no-resolve-image --image {image} shop_web")
 
+    site.wait(60)
     update("web:hotfix")
     site.wait(70)
     update("web:later")
-    site.wait(5)
-    assert "from image web:later to web:hotfix" in operator.refusal("stack rewind --at 6s shop")
-    assert "from image web:later to web:1" in operator.refusal("stack rewind --at 75s shop")
+    site.wait(15)
+    assert "from image web:later to web:hotfix" in operator.refusal("stack rewind --at 16s shop")
+    assert "from image web:later to web:1" in operator.refusal("stack rewind --at 85s shop")
 
 
 def test_points_outlast_the_removal_of_the_services(released):
