@@ -124,8 +124,8 @@ def endpoint_table(  # noqa: PLR0915 - a statement for each group of handlers
     access = lazily(lambda: manager.api.access.Access(node, wall, rng))
     trust = lazily(lambda: manager.api.trust.Trust(node, wall, rng))
     stacks = lazily(lambda: manager.api.stacks.Stacks(node, clock, rng))
+    clones = lazily(lambda: manager.api.clones.Clones(node, engine, clock, rng))
     rewinds = lazily(lambda: manager.api.rewinds.Rewinds(node, clock, rng))
-    clones = lazily(lambda: manager.api.clones.Clones(node, clock, rng))
     submissions = lazily(lambda: manager.api.submissions.Submissions(node, engine, clock))
     stack_check = lazily(lambda: manager.api.stack_check.StackCheck(node, engine, clock))
     protections = lazily(lambda: manager.api.protections.Protections(node, clock, rng))
@@ -335,7 +335,8 @@ def endpoint_table(  # noqa: PLR0915 - a statement for each group of handlers
         Endpoint("POST /swarmd/stacks/{name}/clone", clones.create, OWN_STACK, change("stack clone"), CURRENT),
         Endpoint("GET /swarmd/clones", clones.list, ANY_ROLE, quiet("clone list"), CURRENT),
         Endpoint("GET /swarmd/clones/{id}", clones.inspect, ANY_ROLE, quiet("clone inspect"), CURRENT),
-        Endpoint("POST /swarmd/clones/{id}/{action:renew|end}", clones.act, DEPLOY, change("clone {action}"), CURRENT),
+        Endpoint("POST /swarmd/clones/{id}/{action:renew|confirm|end}", clones.act,
+                 DEPLOY, change("clone {action}"), CURRENT),
         # tasks
         Endpoint("GET /tasks", tasks.list, ANY_ROLE, quiet("task list"), CURRENT),
         Endpoint("GET /tasks/{id}", tasks.inspect, ANY_ROLE, quiet("task inspect"), CURRENT),

@@ -620,6 +620,7 @@ class TaskRunner:
         if (mode := self.task.clone_mode) is not None:
             from worker.agent.clone_tasks import confined  # noqa: PLC0415 - only with clones
 
+            config = replace(config, blocked=self.task.blocked)
             config = confined(config, mode, deps.dataplane_sync.network_spec)
         container = await deps.containers.create(config)
         self._set_container(container)
@@ -643,7 +644,7 @@ class TaskRunner:
     async def _reserve_any(self, port: PortConfig) -> PortConfig:
         for _ in range(DYNAMIC_PORT_ATTEMPTS_MAX):
             tried = replace(port, published_port=self._deps.rng.choice(DYNAMIC_PORTS))
-            if self._deps.table.is_held(tried):
+            if self._deps.table.is_locked(tried):
                 continue
             try:
                 await self._deps.table.reserve([tried])
