@@ -36,6 +36,7 @@ from manager.volumes.claims import (
     user_of,
 )
 from manager.volumes.seals import sealed_volumes
+from manager.volumes.standbys import current_copies
 
 LOCK_KINDS = (BackupPart, Restore, VolumeRestore, Recovery, Standby, VolumeMove, ReadCheck)
 
@@ -130,7 +131,9 @@ def _of_moves(state: State, names: Iterable[str]) -> Iterator[VolumeLock]:
 def _of_rewinds(state: State, names: Iterable[str]) -> Iterator[VolumeLock]:
     for name in names:
         for standby in state.standbys_by_volume.of(name):
-            if standby.is_locked:
+            if standby.is_locked and any(
+                copy.name == name for copy in current_copies(state, standby)
+            ):
                 yield VolumeLock(name, standby.source_id, f"volume {name} is being rewound")
 
 

@@ -88,6 +88,11 @@ def source_copies(state: State, standby: Standby) -> list[VolumeCopy]:
     return [copy for one, copy in pairs if copy and history_id(copy) == one.history.id]
 
 
+def current_copies(state: State, standby: Standby) -> list[VolumeCopy]:
+    """The copies on its source that are not stale."""
+    return [copy for copy in source_copies(state, standby) if not copy.stale]
+
+
 def idle_copies(state: State, standby: Standby) -> list[VolumeCopy]:
     """The copies that no service uses, and for which this is the best standby. It stays for them."""
     return [
@@ -193,7 +198,7 @@ def base_for_move(state: State, group: VolumeGroup, target_id: str) -> Standby |
     for standby in standbys_of(state, group.copies[0]):
         is_between = (standby.source_id, standby.target_id) == (group.node_id, target_id)
         is_whole = standby.is_complete and standby.names == group.names and not standby.joining
-        if is_between and is_whole and copied_group(state, standby):
+        if is_between and is_whole and not standby.rewind and copied_group(state, standby):
             return standby
     return None
 

@@ -1,10 +1,13 @@
 """What a rewind waits for while it locks its stack."""
 
+from collections.abc import Iterator
+
 from common.model.stack import Release, Rewind, RewindPhase
 from common.text.wording import named
 from manager.data.rewinds.transitions import running_tasks, step_error
 from manager.store.state import State
 from manager.volumes.claims import is_node_lost, name_of_node
+from manager.volumes.standbys import current_copies
 
 
 def awaited_step(state: State, release: Release, rewind: Rewind) -> str:
@@ -16,17 +19,23 @@ def awaited_step(state: State, release: Release, rewind: Rewind) -> str:
     return f"the earlier data of {volumes} to be {'written' if rewind.is_committed else 'prepared'}"
 
 
-def delays(state: State, rewind: Rewind) -> tuple[str, ...]:
-    """What delays a rewind that can no longer be given up."""
-    found = []
-    for group in rewind.groups if rewind.is_committed else ():
-        standby = state.standbys.get(group.standby_id)
-        if standby and standby.is_locked and is_node_lost(state, standby.source_id):
-            host = name_of_node(state, standby.source_id)
-            found.append(
+def delays(state: State, stack: str) -> Iterator[str]:
+    """Yields why volumes still wait for a committed rewind, which may outlast its release."""
+    for standby in state.standbys_by_stack.of(stack):
+        order, host = standby.rewind, name_of_node(state, standby.source_id)
+        if not (order and order.is_committed and current_copies(state, standby)) or standby.is_done(
+            standby.source
+        ):
+            continue
+        if is_node_lost(state, standby.source_id):
+            yield (
                 f"node {host} is down: the rewind continues when it returns, after a failover, "
                 f"or after `swarmctl node recover {host}`"
             )
-        elif standby and (error := step_error(state, standby)):
-            found.append(f"{error}; it keeps trying")
-    return tuple(found)
+        elif standby.source.ended_id == order.step_id:
+            yield f"{step_error(state, standby)}; it keeps trying"
+            yield "if that cannot be repaired, " + (
+                f"shut down node {host} and run `swarmctl node recover {host}`"
+                if standby.is_complete and not standby.is_local
+                else "remove the stack and its volumes once the release has failed, and restore a backup"
+            )

@@ -29,12 +29,12 @@ from manager.volumes.claims import is_node_lost, is_node_ready, name_of_node
 from manager.volumes.histories import derived_id, history_id
 from manager.volumes.history_notes import rolled_back_at
 from manager.volumes.locks import running_users
-from manager.volumes.standbys import source_copies
+from manager.volumes.standbys import current_copies, source_copies
 
 POLL_SECONDS: Final = 0.25
 """While a rewind lasts. So its loop need not watch tasks, nodes and volumes at other times."""
-STANDBY_SECONDS_MAX: Final = 120.0
-"""How long after the commit the services wait for a standby, which verifies the result."""
+APPLY_SECONDS_MAX: Final = 120.0
+"""How long after the commit the release waits for a standby, or for a source that fails and stays locked."""
 
 
 def running_tasks(state: State, stack: str) -> list[Task]:
@@ -150,12 +150,12 @@ class _Step:
         state, errors = self._state, []
         for group in self._rewind.groups:
             standby = self._standbys.get(group.standby_id)
-            if standby and any(not copy.stale for copy in source_copies(state, standby)):
+            if standby and current_copies(state, standby):
                 if self._is_awaited(standby):
                     return []
                 if standby.source.is_damaged:
                     errors.append(f"volume {group.volumes[0]} differs from its restore point")
-                elif not standby.target.has_data:
+                elif not (standby.target.has_data and standby.is_done(standby.source)):
                     errors.append(step_error(state, standby))
             elif not any(_is_activated(state, group.standby_id, name) for name in group.volumes):
                 errors.append(f"volume {group.volumes[0]} was lost or replaced meanwhile")
@@ -170,10 +170,11 @@ class _Step:
         """A standby that is away applies the order when it returns, before any sync or failover."""
         if standby.rewind is None:
             return False
-        is_verifying = (
-            standby.target.ended_id != standby.rewind.step_id
-            and not is_node_lost(self._state, standby.target_id)
-            and self._now < self._release.updated_at + STANDBY_SECONDS_MAX
+        step_id = standby.rewind.step_id
+        if self._now >= self._release.updated_at + APPLY_SECONDS_MAX:
+            return standby.source.ended_id != step_id
+        is_verifying = standby.target.ended_id != step_id and not is_node_lost(
+            self._state, standby.target_id
         )
         return is_verifying or not standby.is_done(standby.source)
 

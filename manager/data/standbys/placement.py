@@ -120,7 +120,7 @@ def _relocated(state: State, standby: Standby) -> Change | None:
     }
     if len(holders) != 1 or standby.source_id in holders:
         return None
-    if standby.target_id in holders:
+    if standby.target_id in holders or standby.rewind:  # the new source has staged nothing
         return retire(state, standby)
     moved = replace(standby, source_id=holders.pop(), source=StandbyProgress())
     return Update(object=replace(moved, joining=(), sync_id="", fenced_at=0.0, interrupted={}))

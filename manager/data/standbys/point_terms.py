@@ -10,7 +10,7 @@ from manager.services.stacks.history import history_of
 from manager.services.stacks.point_wait import awaits_point, points_seconds
 from manager.store.state import State
 from manager.volumes.claims import live_users
-from manager.volumes.standbys import source_copies
+from manager.volumes.standbys import current_copies, source_copies
 
 
 def derived(state: State, standby: Standby) -> Standby:
@@ -27,12 +27,18 @@ def derived(state: State, standby: Standby) -> Standby:
     ):
         request = None
     if order and (not holder or holder != standby.locked_by):
-        # The next sync repairs a standby without data.
-        is_applied = standby.is_done(standby.target) or not standby.target.has_data
-        if not order.is_committed or (is_applied and standby.is_done(standby.source)):
-            order = None
+        order = order if order.is_committed and _must_apply(state, standby) else None
     after = replace(standby, stack=stack, locked_by=holder, point_request=request, rewind=order)
     return replace(after, point_terms=_terms(state, after) if stack else None)
+
+
+def _must_apply(state: State, standby: Standby) -> bool:
+    """Whether a node still has data that lacks the order. The next sync repairs a standby without data."""
+    has_volumes = bool(current_copies(state, standby))
+    if has_volumes and not standby.is_done(standby.source):
+        return True
+    may_be_used = standby.target_id in state.nodes and (has_volumes or not standby.is_local)
+    return may_be_used and standby.target.has_data and not standby.is_done(standby.target)
 
 
 def _stack(state: State, standby: Standby) -> str:

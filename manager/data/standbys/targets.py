@@ -67,6 +67,8 @@ def is_failing(standby: Standby) -> bool:
     """Whether its syncs fail for a reason that another target may not have."""
     if standby.is_local:  # any other target replaces it anyway
         return False
+    if standby.rewind and standby.rewind.is_committed:  # no sync begins until it is applied
+        return standby.target.ended_id == standby.rewind.step_id and bool(standby.target.error)
     if standby.failures and standby.target.is_full:
         return True
     # A source that the target cannot reach reports nothing, so its last error may be of a much earlier sync.

@@ -19,23 +19,24 @@ from manager.store.state import State
 def stack_problems(state: State, name: str) -> Iterator[Problem]:
     """Some services run what the latest release changed, and others do not. Any command that ends this clears it."""
     history = history_of(state, name)
-    if history and (rewind := history[-1].rewind):
-        if history[-1].locks_stack:
-            awaited = awaited_step(state, history[-1], rewind)
-            yield Problem(
-                type=ObjectType.STACK,
-                id=name,
-                name=name,
-                kind="rewinding",
-                state="being rewound",
-                severity=Severity.WARNING,
-                command=swarmctl("stack history", name),
-                reasons=(f"waiting for {awaited}", *delays(state, rewind)),
-            )
-            return
-        history = [release for release in history if release.has_rewound or not release.rewind]
-        if not history or history[-1].rewind:
-            return  # it has written all services
+    waits = tuple(delays(state, name))
+    if history and (rewind := history[-1].rewind) and history[-1].locks_stack:
+        waits = f"waiting for {awaited_step(state, history[-1], rewind)}", *waits
+    if waits:
+        yield Problem(
+            type=ObjectType.STACK,
+            id=name,
+            name=name,
+            kind="rewinding",
+            state="being rewound",
+            severity=Severity.WARNING,
+            command=swarmctl("stack history", name),
+            reasons=waits,
+        )
+    # A rewind writes all services or none.
+    history = [release for release in history if release.has_rewound or not release.rewind]
+    if waits or (history and history[-1].rewind):
+        return
     reasons = _half_updated(state, name, history) or _stopped_halfway(state, history)
     if reasons:
         yield Problem(

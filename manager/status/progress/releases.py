@@ -60,7 +60,7 @@ def status(state: State, query: Query, now: float) -> Status:
     if release.rewind and release.locks_stack:
         awaited, warnings = (
             awaited_step(state, release, release.rewind),
-            delays(state, release.rewind),
+            tuple(delays(state, release.stack)),
         )
         return Status(
             "release", release.id, OperationState.RUNNING, waits_for=(awaited,), warnings=warnings

@@ -4,6 +4,7 @@ import pytest
 
 from common.model.task import TaskState
 from manager.store.snapshot import unpack_snapshot
+from manager.volumes.locks import why_rewinding
 from tests.support.rewind_operator import BEFORE_2, PHASES, UNDO, compose
 
 COMMITTED = PHASES[2:]
@@ -142,3 +143,63 @@ def test_the_client_dies(shop):
     operator.refusal("stack rewind -y --before-release 2 shop")
     operator.settle()
     assert site.schema() == {1}
+
+
+def fail_to_apply(site, operator, node):
+    operator.command("stack rewind -y -d --before-release 2 shop")
+    operator.await_phase("applying")
+    site.agents.points.errors[node] = "Input/output error"
+
+
+def test_a_target_that_cannot_apply_it_is_replaced(shop):
+    site, operator = shop
+    fail_to_apply(site, operator, target := site.standby.target_id)
+    operator.settle()
+    assert (site.standby.target_id != target, site.schema()) == (True, {1})
+
+
+@pytest.mark.parametrize("is_to_target", [False, True])
+def test_a_move_ends_a_standby_that_has_not_applied_it(shop, is_to_target):
+    site, operator = shop
+    old = site.standby
+    [spare] = set(site.workers) - {old.source_id, old.target_id}
+    node = old.target_id if is_to_target else spare
+    site.agents.full.add(spare)
+    fail_to_apply(site, operator, old.target_id)
+    site.agents.points.errors[spare] = "the staged changes are missing"
+    site.wait(5)
+    operator.command(f"volume move shop_data {node}")
+    assert not any(move.standby_id for move in site.state.moves.values())
+    operator.settle()
+    assert (site.hosts.database(), site.schema()) == (node, {1})
+
+
+def test_a_source_that_cannot_apply_it_stays_locked_until_its_standby_takes_over(shop):
+    site, operator = shop
+    fail_to_apply(site, operator, source := site.standby.source_id)
+    site.wait(125)
+    assert (site.release.reason, site.hosts.database()) == (
+        f"node {source}: Input/output error",
+        None,
+    )
+    assert f"swarmctl node recover {source}" in site.swarmctl("status", "--format", "json")[1]
+    site.cut_power(source)
+    site.wait(17)
+    operator.command(f"node recover -y {source}")
+    operator.settle()
+    assert site.schema() == {1}
+
+
+def test_the_removal_of_the_volumes_ends_an_order_that_their_only_host_cannot_apply(released):
+    site, operator = released(compose(1, "one host"), compose(2, "one host"), layout="one host")
+    fail_to_apply(site, operator, "m1")
+    site.wait(125)
+    assert "remove the stack and its volumes" in site.swarmctl("status", "--format", "json")[1]
+    operator.command("stack rm -d shop")
+    site.wait(2)
+    for name in site.standby.names:
+        site.world.disks.remove("m1", name)
+    site.run(site.world.poke_disks("m1"))
+    site.wait(30)
+    assert not why_rewinding(site.state, ["shop_data"])
+    assert not site.state.standbys_by_source.of("m1")

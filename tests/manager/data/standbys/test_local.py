@@ -39,6 +39,7 @@ async def test_it_syncs_without_entries_and_is_healthy_but_does_not_survive_the_
     async with protected() as found:
         await promote(found, "w1")
         await found.made.write("b")
+        await found.advance(80)  # the new row's restore point takes an entry
         [before] = found.state.standbys.values()
         await found.advance(60)
         [after] = found.state.standbys.values()
