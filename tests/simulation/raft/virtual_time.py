@@ -17,7 +17,7 @@ import random
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -100,10 +100,10 @@ class Process:
         """After the run: lets go of what it left behind, whatever that says."""
         for task in self._tasks:
             task._log_destroy_pending = False  # type: ignore[attr-defined]
-            try:
-                task.get_coro().close()
-            except BaseException:  # noqa: BLE001 - the dead may say what they like
-                continue
+            work: Any = task.get_coro()
+            while work.cr_frame is not None:  # each cleanup that waits suspends it again
+                with suppress(BaseException):
+                    work.throw(GeneratorExit)
         self._tasks.clear()
 
     def _go_on(self) -> None:
