@@ -164,6 +164,8 @@ class RewindOperator(Terminal):
             self.done["undone"] += "--undo" in target
         elif fault == self.new_leader:
             self._stuck(Rule.SUCCEEDS, release.reason)
+        elif target != UNDO:
+            self._undoable = 0
         if (wanted := earlier if release.has_rewound else present) not in (None, site.versions()):
             oracle.violated(Rule.VERSION, f"{site.versions()} instead of {wanted}")
         return release.has_rewound
