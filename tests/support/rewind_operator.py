@@ -76,7 +76,7 @@ class RewindOperator(Terminal):
         self._oracle.note("--- incident")
         faults = [self.new_leader, self.full_disk, None]
         is_hasty = False
-        if self._version == 1 or rng.random() < 0.4:
+        if self._version == 1 or rng.random() < 0.25:
             self._draw_release(is_hasty=(is_hasty := rng.random() < 0.25))
         if not is_hasty:  # a failover may repeat a migration that it has lost
             faults += [self.power_cut, self.power_cut, self.partition, self.loss_for_good]
@@ -164,6 +164,8 @@ class RewindOperator(Terminal):
             self.done["undone"] += "--undo" in target
         elif fault == self.new_leader:
             self._stuck(Rule.SUCCEEDS, release.reason)
+        elif target != UNDO:
+            self._undoable = 0
         if (wanted := earlier if release.has_rewound else present) not in (None, site.versions()):
             oracle.violated(Rule.VERSION, f"{site.versions()} instead of {wanted}")
         return release.has_rewound
