@@ -22,8 +22,16 @@ services:
   web:
     depends_on: {migrate: {condition: service_completed_successfully}}
   migrate:
-    extends: {file: compose.yaml, service: cron}
-    deploy: !reset null
+    image: wordpress:${WORDPRESS_TAG}
+    user: www-data
+    environment:
+      WORDPRESS_DB_HOST: db
+      WORDPRESS_DB_NAME: wordpress
+      WORDPRESS_DB_USER: wordpress
+      WORDPRESS_DB_PASSWORD: '{{secret "db_password"}}'
+      WORDPRESS_CONFIG_EXTRA: define('DISABLE_WP_CRON', true);
+    volumes: ["files:/var/www/html"]
+    depends_on: {db: {condition: service_healthy}}
     command:
       - php
       - -r
