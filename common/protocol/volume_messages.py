@@ -16,7 +16,7 @@ from common.model.history import HistoryNote
 from common.model.pair import PairReport, PairTerms
 from common.model.read_check import ReadResult
 from common.model.restore import AssignedRestore, RestoreProgress
-from common.model.rewind import PointTerms, RewindOrder
+from common.model.rewind import PointTerms, RewindOrder, archive_id
 from common.model.standby import StandbyProgress
 from common.model.volume import Comparison, MovePhase, MoveProgress, VolumeFacts
 from common.restic.repository import Repository
@@ -187,6 +187,26 @@ class AssignedStandby:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AssignedArchive:
+    """A ``PointArchive`` that the node keeps as its source, or receives. One that is not listed is deleted."""
+
+    standby_id: str
+    source_id: str
+    source_address: str = ""
+    needs_copy: bool = False
+    """The standby's trees may soon become volumes."""
+    ended_at: Timestamp = 0.0
+    successor_id: str = ""
+    target_id: str = ""
+    """The node of the successor."""
+
+    @property
+    def id(self) -> str:
+        """The id of the archive."""
+        return archive_id(self.standby_id)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class AssignedReadCheck:
     """Asks the node to read volumes now, because an older copy of them is to be deleted."""
 
@@ -235,6 +255,7 @@ class VolumeAssignments:
     sleeping_services: tuple[SleepingService, ...] = ()
     read_checks: tuple[AssignedReadCheck, ...] = ()
     comparisons: Mapping[str, AssignedComparison] = field(default_factory=dict)
+    archives: tuple[AssignedArchive, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -121,9 +121,12 @@ def test_a_clone_from_a_backup_has_the_data_of_that_time(shop: ClonedShop, tmp_p
     ctl("secret", "create", "backup-key", "-", text="only for this test")
     ctl("backup", "configure", "--repository", str(tmp_path), "--password-secret", "backup-key")
     ctl("backup", "now")
+    schema = shop.lines(STACK, "schema")
+    ctl(*shop.deploy_command(9))
     append(shop, STACK, "later")
 
     ctl("stack", "clone", "--from", "latest", STACK, COPY)
+    assert (shop.lines(COPY, "schema"), shop.lines(COPY, "release")) == (schema, schema[-1:])
     assert shop.lines(COPY, "rows") == rows
 
     ctl("stack", "clone", "--replace", STACK, COPY)
@@ -133,3 +136,25 @@ def test_a_clone_from_a_backup_has_the_data_of_that_time(shop: ClonedShop, tmp_p
     assert shop.lines(COPY, "rows") == rows
     assert shop.lines(STACK, "rows") == [*rows, "later"]
     remove_copy(shop)
+
+
+@pytest.mark.exhaustive
+def test_a_clone_from_a_restore_point_lacks_the_later_migration() -> None:
+    with lab(f"swarmd-ca{os.getpid()}", ("m1", "w1", "w2")) as cluster:
+        cluster.start()
+        cluster.form(("m1",), ("w1", "w2"))
+        shop = ClonedShop(cluster)
+        shop.deploy()
+        ctl, schema = shop.manager.ctl, shop.lines(STACK, "schema")
+        ctl("stack", "protect", "--yes", STACK)
+        ctl(*shop.deploy_command(10))
+        points = shop.manager.engine.get(f"/swarmd/stacks/{STACK}/restore-points")["Points"]
+        before, tasks = (
+            max(points, key=lambda point: point["BeforeRelease"]),
+            production_tasks(shop),
+        )
+
+        ctl("stack", "clone", "--at", before["Time"], STACK, COPY)
+
+        assert (shop.lines(COPY, "schema"), shop.lines(COPY, "release")) == (schema, schema[-1:])
+        assert (shop.lines(STACK, "schema"), production_tasks(shop)) == ([*schema, "10"], tasks)

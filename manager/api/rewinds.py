@@ -20,6 +20,7 @@ from manager.api.stacks import check_id, is_started, release_json, write
 from manager.cluster.clock.display import shown_date_seconds
 from manager.data.rewinds import points, requests
 from manager.data.rewinds.points import Instant, Selector
+from manager.data.standbys.archives import missing_points
 from manager.services.stacks import releases
 from manager.services.stacks.history import services_of
 from manager.services.stacks.rewound import why_not_restorable
@@ -58,7 +59,7 @@ class Rewinds:
         found = [] if unavailable else points.instants(state, name)
         periods = {instant.period.id: instant.period for instant in found if instant.period}
         obstacles = {key: why_not_restorable(state, period) for key, period in periods.items()}
-        notes = [unavailable] + [
+        notes = [unavailable, *(missing.text for missing in missing_points(state, name))] + [
             f"restore points of release {periods[key].release} are left out: {why}"
             for key, why in obstacles.items()
             if why

@@ -16,13 +16,14 @@ from common.model.copy import changed
 from common.model.fields import Timestamp
 from common.model.node import node_name
 from common.model.restore import RestoreProgress, VolumeRestore
-from common.model.rewind import POINTS_MAX, RestorePoint
+from common.model.rewind import POINTS_MAX, PointArchive, RestorePoint
 from common.model.standby import FREEZES_KEPT, ChangeTracking, Standby, StandbyProgress
 from common.model.volume import MovePhase, MoveProgress, TransferStage, VolumeMove
 from manager.dispatcher.status_reports import TEXT_CHARS_MAX, effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
-from manager.store.changes import Change, Update
+from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
+from manager.volumes.claims import name_of_node
 
 _ID_CHARS_MAX: Final = 64
 _COUNT_MAX: Final = 2**52
@@ -104,6 +105,8 @@ def standby_updates(
     local = local_sources or {}
 
     def change(key: str, current: State) -> Change | None:
+        if (archive := current.archives.get(key)) and key in reports:
+            return _after_transfer(current, archive, node_id, reports[key])
         if (standby := current.standbys.get(key)) is None:
             return None
         after, sources = standby, local if standby.is_local else reports
@@ -114,6 +117,20 @@ def standby_updates(
         return None if after == standby else Update(object=after)
 
     return effective_updates(state, {key: partial(change, key) for key in (*reports, *local)})
+
+
+def _after_transfer(
+    state: State, archive: PointArchive, node_id: str, report: StandbyProgress
+) -> Change | None:
+    """Both nodes can report that the points are lost, and only the successor that they have arrived."""
+    successor = state.standbys.get(archive.successor_id)
+    is_successor = successor and (successor.target_id, successor.id) == (node_id, report.ended_id)
+    is_holder = archive.ended_at and (archive.node_id, "") == (node_id, report.ended_id)
+    if report.error and (is_successor or is_holder) and not archive.error:
+        why = "".join(filter(str.isprintable, bounded(report.error)))
+        error = f"on node {name_of_node(state, node_id)}, {why}"
+        return Update(object=changed(archive, successor_id="", error=error))
+    return Delete(table="point_archive", id=archive.id) if is_successor else None
 
 
 def _with_target(standby: Standby, report: StandbyProgress) -> Standby:

@@ -32,6 +32,7 @@ from common.model.node import Node
 from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
 from common.model.restore import Restore, VolumeRestore
+from common.model.rewind import PointArchive
 from common.model.routes import AcmeOrder, RouteFailure, RouteHost, Routing, UserCertificate
 from common.model.secret import Secret
 from common.model.service import Service
@@ -90,6 +91,7 @@ StoredObject = (
     | Clone
     | SwarmTime
     | StackPeriod
+    | PointArchive
 )
 """The declared classes, for the type checker and the codec."""
 
@@ -240,6 +242,12 @@ class SwarmTables(Tables):
 
         self.periods = declare(StackPeriod, "stack_period", REWINDS, DROP, KEEP)
         self.periods_by_stack = by_keys(StackPeriod, lambda period: (period.stack,))
+
+        self.archives = declare(PointArchive, "point_archive", REWINDS, DROP, KEEP)
+        self.archives_by_stack = by_key(PointArchive, lambda archive: archive.stack)
+        self.archives_by_party = by_keys(
+            PointArchive, lambda archive: (archive.node_id, archive.successor_id)
+        )
 
 
 KINDS: Final[Mapping[str, Kind[StoredObject]]] = {one.table: one for one in SwarmTables().kinds()}

@@ -20,7 +20,7 @@ from common.encoding.codec import decode
 from common.system.files import make_directory
 from worker.volumes.points.store import EvictingGuard, node_stores
 from worker.volumes.standby_directory import Generation, StandbyDirectory
-from worker.volumes.standbys.helper import point_jobs
+from worker.volumes.standbys.helper import archive_jobs, point_jobs
 from worker.volumes.standbys.helper.journal import apply_journal, replay
 from worker.volumes.standbys.helper.messages import Peer
 from worker.volumes.standbys.helper.read_back import Written
@@ -89,7 +89,10 @@ def _points(lines: Lines, _scratch: Path, connection: socket.socket) -> None:
     job = next(lines)
     if job["name"] == "receive":
         job["target"] = Peer(connection, "target")
-    getattr(point_jobs, job.pop("name"))(StandbyDirectory(Path(job.pop("directory"))), **job)
+    if role := {"send": "target", "fetch": "source"}.get(job["name"]):
+        job["peer"] = Peer(connection, role)
+    module = point_jobs if hasattr(point_jobs, job["name"]) else archive_jobs
+    getattr(module, job.pop("name"))(StandbyDirectory(Path(job.pop("directory"))), **job)
     say(is_done=True)
 
 
