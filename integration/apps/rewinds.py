@@ -41,7 +41,8 @@ services:
 NEWEST_POST = f"{API}/posts&orderby=id&per_page=1&_fields=id"
 FIRST_TAG = "6"
 WRITES_MIN = 20
-VISIT_SECONDS = 0.2
+VISITORS, VISIT_SECONDS = 3, 0.05
+"""A request is then nearly always in progress when the services stop."""
 
 
 class Version(NamedTuple):
@@ -192,7 +193,7 @@ class _Site:
 
     @contextmanager
     def _visited(self) -> Iterator[list[float]]:
-        """A visitor reads from the database meanwhile. The list gets the seconds of each request."""
+        """Visitors read from the database meanwhile. The list gets the seconds of each request."""
         stop, waits = threading.Event(), list[float]()
 
         def visit() -> None:
@@ -204,10 +205,11 @@ class _Site:
                     self._blog.errors.append(repr(error))
                 waits.append(time.monotonic() - began)
 
-        with ThreadPoolExecutor(1) as pool:
-            visitor = pool.submit(visit)
+        with ThreadPoolExecutor(VISITORS) as pool:
+            visitors = [pool.submit(visit) for _ in range(VISITORS)]
             try:
                 yield waits
             finally:
                 stop.set()
-            visitor.result()
+            for visitor in visitors:
+                visitor.result()
