@@ -23,8 +23,8 @@ from integration.support.links import run
 from tests.support.restic_programs import S3Server, serve_s3
 
 SIZE, QUICK_SIZE = "10,600", "0.1,10"
-FIRST_POINT_SECONDS = 70
-"""The load lasts this much longer, so that the chosen point is from the middle of it."""
+FIRST_POINT_SECONDS = 80
+"""The load lasts this much longer, so that the chosen point is taken under load."""
 LOSS_SECONDS = 20
 """The load before the power cut. It is longer than the loss that a standby promises."""
 FIRST_PHASE = "the release to be created"
