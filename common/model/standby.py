@@ -65,6 +65,8 @@ class StandbyProgress:
     """From the target, oldest first."""
     points_bytes: int = 0
     """What they took on its disk when ``points`` last changed."""
+    points_dropped_at: Timestamp = 0.0
+    """When it last deleted points before their time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,6 +1,7 @@
 """Lengths of time in messages."""
 
 import math
+import re
 
 _STEPS = (
     (60, 1, "second"),
@@ -39,6 +40,11 @@ def exact_span(seconds: float) -> str:
     minutes, rest = divmod(math.ceil(max(seconds, 0.0)), 60)
     parts = zip((*divmod(minutes, 60), rest), "hms", strict=True)
     return "".join(f"{count}{unit}" for count, unit in parts if count) or "0s"
+
+
+def days_as_hours(text: str) -> str:
+    """Go's durations have no days, so "2d12h" becomes "48h12h"."""
+    return re.sub(r"^([0-9]{1,3})d", lambda days: f"{int(days[1]) * 24}h", text)
 
 
 def lost_writes(seconds: float, cut_off_seconds: float) -> str:

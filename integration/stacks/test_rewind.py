@@ -8,7 +8,7 @@ from integration.support.cluster import lab
 from integration.support.host import wait_for
 from integration.support.releases.gated_stack import gated_stack
 from integration.support.releases.migrated_stack import MigratedStack
-from integration.support.routes.application import import_image
+from integration.support.routes.application import IMAGE, import_image
 
 
 @pytest.mark.parametrize("workers", [(), ("w1",)], ids=["one host", "two hosts"])
@@ -44,6 +44,13 @@ def test_a_migration_is_rewound_with_its_release_and_the_rewind_is_undone(worker
                 stack.manager.ctl(*command.split()[1:], "--yes")
                 assert site.files() == present
                 return
+            stack.manager.ctl(
+                "run", "-d", "--name", "solo", "-v", f"{stack.name}_data:/d", IMAGE, "sleep", "60"
+            )
+            assert "in use by container solo" in stack.start(
+                "rewind", "-y", "--at", "1s"
+            ).expect_exit(1)
+            stack.manager.ctl("rm", "-f", "solo")
             file = str(stack.directory / "compose.json")
             stack.manager.ctl("compose", "-p", stack.name, "-f", file, "down", "--volumes")
             volumes = stack.manager.data_root / "volumes"

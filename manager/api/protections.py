@@ -2,7 +2,6 @@
 
 import math
 import random  # noqa: TID251 - only named as a type
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
@@ -20,7 +19,7 @@ from common.model.protection import DEFAULT_POINTS_SECONDS, Protection, ServiceP
 from common.model.service import Service
 from common.model.stack import Stack, check_stack_name
 from common.system.clock import Clock
-from common.text.spans import exact_span
+from common.text.spans import days_as_hours, exact_span
 from manager.api import protection_text
 from manager.api.client_store import ClientStore, hidden_conflict, state_of, visible_state
 from manager.api.interfaces import SwarmNode
@@ -173,9 +172,8 @@ def _wait_seconds(text: str) -> float | None:
 
 
 def _points_seconds(text: str) -> float:
-    in_hours = re.sub(r"^([0-9]{1,3})d", lambda days: f"{int(days[1]) * 24}h", text)
     try:
-        return 0.0 if text.lower() == _OFF else float(math.ceil(_POINTS.parse(in_hours)))
+        return 0.0 if text.lower() == _OFF else float(math.ceil(_POINTS.parse(days_as_hours(text))))
     except ValueError:
         raise InvalidInputError(
             f'invalid --restore-points "{text}"', hint="use a duration from 10m to 30d, or off"

@@ -21,6 +21,7 @@ from manager.cluster.clock.display import shown_date_seconds
 from manager.data.rewinds import points, requests
 from manager.data.rewinds.points import Instant, Selector
 from manager.data.standbys.archives import missing_points
+from manager.data.standbys.warnings import dropped_points
 from manager.services.stacks import releases
 from manager.services.stacks.history import services_of
 from manager.services.stacks.rewound import why_not_restorable
@@ -60,10 +61,14 @@ class Rewinds:
         periods = {instant.period.id: instant.period for instant in found if instant.period}
         reasons = {key: why_not_restorable(state, period) for key, period in periods.items()}
         notes = [unavailable, *(missing.text for missing in missing_points(state, name))] + [
-            f"restore points of release {periods[key].release} are left out: {why}"
-            for key, why in reasons.items()
+            f"some restore points are left out until a deploy brings back what they need: {why}"
+            for why in reasons.values()
             if why
         ]
+        notes += (
+            dropped_points(state, item, self._clock.now())
+            for item in state.standbys_by_stack.of(name)
+        )
         usable = (item for item in found if item.period and not reasons[item.period.id])
         return json_response(
             {
@@ -114,7 +119,6 @@ class Rewinds:
         return selector._replace(key=key)
 
     def _rendered(self, state: State, instant: Instant) -> Json:
-        """``Time`` is rounded up, so that ``at`` selects this point with it."""
         today = state.time.to_calendar(self._clock.now())
 
         def age(moment: float) -> int:
@@ -122,7 +126,7 @@ class Rewinds:
 
         return {
             "ID": instant.key,
-            "Time": shown_date_seconds(instant.at + 1),
+            "Time": instant.shown_time,
             "AgeSeconds": age(instant.at),
             "Release": instant.period.release if instant.period else 0,
             "BeforeRelease": instant.before.number if instant.before else 0,
@@ -130,6 +134,7 @@ class Rewinds:
             "Groups": [
                 {
                     "Volumes": group.volumes,
+                    "NodeID": state.standbys[group.standby_id].source_id,
                     "WrittenUntil": shown_date_seconds(group.written_until),
                     "AgeSeconds": age(group.written_until),
                 }

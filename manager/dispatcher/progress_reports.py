@@ -136,6 +136,8 @@ def _after_transfer(
 def _with_target(standby: Standby, report: StandbyProgress) -> Standby:
     points = _checked_points(standby, report) if standby.point_terms else ()
     report = bounded(changed(report, points=points, tracking=None))
+    if not report.points_dropped_at:  # a restart forgets it
+        report = changed(report, points_dropped_at=standby.target.points_dropped_at)
     if standby.pair and standby.is_complete and report.has_data:  # the pair reports it
         report = changed(report, size_bytes=standby.target.size_bytes)
     return changed(standby, target=report)

@@ -4,12 +4,13 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any, Final
 
-from cli.swarmctl.client import Client, current_client, on_unknown_endpoint
+from cli.swarmctl.client import ApiError, Client, current_client, on_unknown_endpoint
 from cli.swarmctl.compose.release import Release, stack_record
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.watch import follow_rollback
 from cli.swarmctl.errors import failure, wrong_usage
 from cli.swarmctl.failover import Failover
+from cli.swarmctl.flags import list_flags
 from cli.swarmctl.flags.declaration import argument, command, integer, option, switch
 from cli.swarmctl.flags.moments import time_or_duration
 from cli.swarmctl.flags.shared_flags import WAITING
@@ -77,6 +78,10 @@ def rewind(  # noqa: PLR0913 - one for each flag
             return
         dry_run: Json = {**query, "dry-run": "1"}
         plan = failover.call(partial(client.post, f"/swarmd/stacks/{stack}/rewind", **dry_run))
+    if names := sorted(_standalone_users(client, plan)):
+        raise failure(
+            f"the volumes are in use by {named('container', names)}, outside the stack: stop that first"
+        )
     for line in () if quiet and yes else _plan_lines(stack, plan):
         echo(line)
     screen.warn([f"{what} is not rewound" for what in plan["NotCovered"]])
@@ -103,6 +108,18 @@ def _cancel(client: Client, failover: Failover, stack: str) -> bool:
     return False
 
 
+def _standalone_users(client: Client, plan: Json) -> Iterator[str]:
+    """Managers do not know these containers. Their node refuses the rewind too, but only once the stack has stopped."""
+    for group in plan["Groups"]:
+        wanted = list_flags.query((), volume=group["Volumes"])
+        try:
+            found = client.on_node(group["NodeID"]).get("/containers/json", **wanted)
+        except ApiError:
+            continue  # the node checks it later
+        others = (item for item in found if "com.docker.swarm.task.id" not in item["Labels"])
+        yield from (item["Names"][0].lstrip("/") for item in others)
+
+
 def _row(point: Json) -> Json:
     oldest = max(point["Groups"], key=lambda group: group["AgeSeconds"])
     notes = []
@@ -117,6 +134,7 @@ def _row(point: Json) -> Json:
 
 def _plan_lines(stack: str, plan: Json) -> Iterator[str]:
     release = f" and release {plan['Release']}" if plan["Release"] else ""
+    release += f", from before release {plan['BeforeRelease']}" if plan["BeforeRelease"] else ""
     yield f"Stack {stack} stops, and returns to its restore point {plan['Time']}{release}:"
     for group in plan["Groups"]:
         yield (

@@ -8,6 +8,7 @@ from cli.swarmctl.errors import wrong_usage
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.arguments import NANO
 from common.system.stopwatch import now
+from common.text.spans import days_as_hours
 
 _SECONDS: Final = re.compile(r"\d+(\.\d+)?", re.ASCII)
 _DATE: Final = re.compile(
@@ -30,6 +31,11 @@ def moment(text: str) -> str:
 
 def time_or_duration(text: str) -> str:
     """As ``moment``, but a duration stays one: the manager counts it by the swarm's clock."""
+    if re.fullmatch(r"[0-9]{1,8}", text):
+        raise wrong_usage(f"invalid time {text!r}: add a unit, as in {text}m")
+    if re.fullmatch(r"[0-9]{2}(:[0-9]{2}){1,2}", text):
+        return moment(f"{datetime.fromtimestamp(now()).astimezone():%F}T{text}")
+    text = days_as_hours(text)
     try:
         arguments.duration(text)
     except ValueError:

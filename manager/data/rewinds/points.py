@@ -10,7 +10,9 @@ from common.errors import ConflictError, NotFoundError
 from common.model.rewind import RestorePoint
 from common.model.stack import Release, StackPeriod
 from common.model.standby import Standby
+from manager.cluster.clock.display import shown_date_seconds
 from manager.data.standbys.archives import missing_points
+from manager.data.standbys.local import is_single_host
 from manager.services.stacks.history import history_of, numbered
 from manager.services.stacks.point_wait import points_seconds
 from manager.store.state import State
@@ -46,6 +48,11 @@ class Instant(NamedTuple):
     """None if its services are no longer known."""
     before: Release | None = None
     """The release that it was taken for."""
+
+    @property
+    def shown_time(self) -> str:
+        """It is rounded up, so that ``--at`` selects this instant with it."""
+        return shown_date_seconds(self.at + 1)
 
     @property
     def key(self) -> str:
@@ -145,14 +152,15 @@ def why_unavailable(state: State, stack: str) -> str:
     """Why no restore point of the stack can be read now; "" if they can."""
     standbys = standbys_with_points(state, stack)
     if not points_seconds(state, stack):
-        command = f"swarmctl stack protect --restore-points 24h {stack}"
+        flags = "--failover-after never " * is_single_host(state)
+        command = f"swarmctl stack protect {flags}--restore-points 24h {stack}"
         return f"stack {stack} keeps no restore points: `{command}` starts that"
     for standby in standbys:
         if is_node_lost(state, standby.target_id):
             host = name_of_node(state, standby.target_id)
             return f"the restore points of stack {stack} are on node {host}, which is down"
     if not any(standby.target.points for standby in standbys):
-        return f"stack {stack} has no restore points yet: they need a complete standby, on upgraded nodes"
+        return f"stack {stack} has no restore points yet: they need a complete standby, upgraded nodes and disk space"
     return ""
 
 
@@ -165,33 +173,38 @@ def chosen(state: State, stack: str, selector: Selector) -> Instant:
     """
     if why := why_unavailable(state, stack):
         raise ConflictError(why)
-    known, hint = (
-        instants(state, stack),
-        f"`swarmctl stack rewind {stack}` lists its restore points",
-    )
+    known = instants(state, stack)
+    timeline = sorted([*known, *_after_rewinds(state, stack, known)], key=attrgetter("at"))
     if selector.key:
-        found, what = (
-            [item for item in known if item.key == selector.key],
-            "from that time any more",
-        )
+        found = [item for item in known if item.key == selector.key]
+        what = "from that time any more"
     elif selector.at:
-        unknown = _in_period(state, standbys_with_points(state, stack), None)
-        found = [
-            item for item in (*unknown, *known) if state.time.to_calendar(item.at) <= selector.at
-        ]
+        timeline[:0] = _in_period(state, standbys_with_points(state, stack), None)
         if selector.is_for_data:
-            found.sort(key=lambda item: max(point.read_at for point in item.points.values()))
-        what = "that old"
+            timeline.sort(key=attrgetter("at"))
+        found = [item for item in timeline if state.time.to_calendar(item.at) <= selector.at]
+        what = "that old" + "".join(f"; the oldest is {item.shown_time}" for item in known[:1])
     else:
         release = _release(state, stack, selector)
         found = [item for item in known if item.before is release]
         if not (found or release.rewind):
-            found = [item for item in known if item.at <= release.created_at]
+            found = [item for item in timeline if item.at <= release.created_at]
         what = f"from before release {release.number}"
     if not found:
-        hint = next((missing.text for missing in missing_points(state, stack)), hint)
+        hints = (missing.text for missing in missing_points(state, stack))
+        hint = next(hints, f"`swarmctl stack rewind {stack}` lists its restore points")
         raise NotFoundError(f"stack {stack} has no restore point {what}", hint=hint)
-    return found[-1]
+    return next((item for item in known if item.key == found[-1].key), found[-1])
+
+
+def _after_rewinds(state: State, stack: str, known: list[Instant]) -> Iterator[Instant]:
+    """Until its next point, a stack is at the target of its rewind, and not at the later point that it has given up."""
+    by_key = {instant.key: instant for instant in known}
+    for release in history_of(state, stack):
+        if release.has_rewound and release.rewind and release.point:
+            ids = sorted(group.point_id for group in release.rewind.groups)
+            if target := by_key.get(derived_id(release.rewind.period_id, *ids)):
+                yield target._replace(at=release.point.at + 2 * MARGIN_SECONDS)
 
 
 def _release(state: State, stack: str, selector: Selector) -> Release:

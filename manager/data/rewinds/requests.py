@@ -9,9 +9,10 @@ from common.model.stack import Member, Release, Rewind, RewoundGroup, StackPerio
 from common.routes.labels import protected_names
 from common.services.jobs import last_run, pending_run
 from common.services.service_volumes import node_volumes_of_service, volumes_of_service
-from manager.cluster.clock.display import shown_date_seconds
+from common.services.task_image import BUILT_IMAGE
 from manager.data.rewinds.checks import why_no_rewind
 from manager.data.rewinds.points import Instant, written_until
+from manager.orchestrator.spec_changes import Difference, difference, summary
 from manager.services.stacks import restore
 from manager.services.stacks.history import is_same, objects_of, saved, services_of
 from manager.services.stacks.rewound import members_of, why_not_restorable
@@ -32,7 +33,7 @@ def drafted(state: State, draft: Release, instant: Instant, *, is_undo: bool) ->
         raise ConflictError(f"stack {stack} has no services", hint="deploy it first")
     why = why_not_restorable(state, period)
     if why or period is None:
-        clone = f"swarmctl stack clone --at {shown_date_seconds(instant.at + 1)} {stack} NAME"
+        clone = f"swarmctl stack clone --at {instant.shown_time} {stack} NAME"
         raise ConflictError(
             f"cannot rewind stack {stack}: {why}", hint=f"`{clone}` copies the data of that time"
         )
@@ -40,11 +41,10 @@ def drafted(state: State, draft: Release, instant: Instant, *, is_undo: bool) ->
         raise ConflictError(f"cannot rewind stack {stack}: {why}")
     rewind = Rewind(period_id=period.id, groups=groups_of(state, instant), is_undo=is_undo)
     before = f", before release {instant.before.number}" if instant.before else ""
-    moment = shown_date_seconds(min(group.written_until for group in rewind.groups))
     release = replace(draft, rewind=rewind, is_rollback=True)
     return replace(
         release,
-        message=f"{'undo: ' * is_undo}rewind to {moment}{before}",
+        message=f"{'undo: ' * is_undo}rewind to {instant.shown_time}{before}",
         protected_routes=protected_names(spec.labels for spec in _specs(state, release).values()),
     )
 
@@ -106,11 +106,20 @@ def _effect(present: Member | None, earlier: Member) -> str:
         return f"is created again, with image {earlier.image_name}"
     if present.image_name != earlier.image_name:
         return f"goes from image {present.image_name} to {earlier.image_name}"
-    if present.image.digest != earlier.image.digest:
+    if _build(present) != _build(earlier):
         return f"gets image {earlier.image_name} as it was then"
+    if present.spec and earlier.spec and difference(present.spec, earlier.spec) is Difference.TASKS:
+        return f"is as it was then ({summary(present.spec, earlier.spec)})"
     return (
-        "" if is_same((present,), (earlier,)) else "gets its configuration and files of that time"
+        ""
+        if is_same((present,), (earlier,))
+        else "gets its replicas, labels and placement of that time"
     )
+
+
+def _build(member: Member) -> tuple[str, str]:
+    container = member.spec.task_template.container_spec if member.spec else None
+    return member.image.digest, container.labels.get(BUILT_IMAGE, "") if container else ""
 
 
 def uncovered(state: State, release: Release, rewind: Rewind) -> list[str]:

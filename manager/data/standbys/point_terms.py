@@ -58,7 +58,7 @@ def _terms(state: State, standby: Standby) -> PointTerms | None:
         return standby.point_terms
     pinned: list[str] = []
     for release in history_of(state, standby.stack):
-        if release.rewind and release.locks_stack:
+        if release.rewind and (release.locks_stack or release.has_rewound):
             pinned += (group.point_id for group in release.rewind.groups)
         pinned += release.point.ids if release.point else ()
     pinned += [standby.point_request.sync_id] if standby.point_request else ()

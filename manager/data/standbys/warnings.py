@@ -5,10 +5,12 @@ from typing import Final
 
 from common.features import PAIRS, supports
 from common.model.service import Service
+from common.model.standby import Standby
+from common.text.spans import exact_span
 from manager.data.standbys import syncs, targets
 from manager.data.standbys.local import may_be_local
 from manager.store.state import State
-from manager.volumes.claims import has_options, is_node_lost
+from manager.volumes.claims import has_options, is_node_lost, name_of_node
 from manager.volumes.groups import VolumeGroup, group_of
 from manager.volumes.standbys import standbys_of, wanted_interval
 from manager.volumes.warnings import WARNINGS_MAX
@@ -40,3 +42,14 @@ def why_untracked(state: State, group: VolumeGroup) -> str:
     is_old = not supports(state.nodes[group.node_id], PAIRS)
     why = "the node runs an older release" if is_old else next(filter(None, reasons), "")
     return why and f"syncs read each changed file completely, as change tracking is off: {why}"
+
+
+def dropped_points(state: State, standby: Standby, now: float) -> str:
+    """Says that restore points have given way, for as long as they would have been kept; otherwise ""."""
+    at, terms = standby.target.points_dropped_at, standby.point_terms
+    if not (at and terms and now < at + terms.keep_seconds):
+        return ""
+    return (
+        f"node {name_of_node(state, standby.target_id)} deleted the oldest restore points {exact_span(now - at)} ago: "
+        "it lacked the disk space, or they were damaged"
+    )

@@ -60,7 +60,8 @@ def why_not_restorable(state: State, period: StackPeriod | None) -> str:
         return "its services of that time are no longer known, or a release was changing them"
     for member in members_of(state, period):
         if why := why_member_not_restorable(state, period.stack, member):
-            return f"service {member.name}: {why}"
+            words = (period.networks.get(word, word) for word in why.split(" "))
+            return f"service {member.name}: {' '.join(words)}"
     return ""
 
 

@@ -15,7 +15,7 @@ from manager.cluster.quorum import keeps_quorum
 from manager.cluster.reasons import Code, Reason, swarmctl
 from manager.data.standbys import failover, idle, placement, syncs, targets
 from manager.data.standbys.local import is_single_host, may_be_local
-from manager.data.standbys.warnings import long_pause, why_untracked
+from manager.data.standbys.warnings import dropped_points, long_pause, why_untracked
 from manager.orchestrator.grantors import will_be_locked
 from manager.status.problems.drill import loss
 from manager.status.problems.drill.report import NodeResult
@@ -156,6 +156,10 @@ class StandbyCheck:
                     f"on again: delete change-tracking-off in the data root of {name_of_node(state, group.node_id)}"
                 )
             yield _problem(group, "standby-needs-repair", "standby needs repair", *reasons)
+        if reason := dropped_points(state, best, self._now):
+            yield replace(
+                _problem(group, "points-dropped", "fewer restore points", reason), is_note=True
+            )
         if best.is_local:
             yield from self._still_local(group, standbys[1:])
             return

@@ -126,7 +126,7 @@ ANSWERS: dict[str, Any] = {
     "POST /swarmd/stacks/shop/deploy": RELEASE,
     "POST /swarmd/stacks/shop/promote": {"Services": [], "ReleaseID": "r1"},
     "POST /swarmd/stacks/shop/protect": {"Moves": [], "Warnings": []},
-    "POST /swarmd/stacks/shop/rewind": RELEASE | {"NotCovered": []},
+    "POST /swarmd/stacks/shop/rewind": RELEASE | {"NotCovered": [], "Groups": []},
     "POST /swarmd/stacks/shop/rollback": RELEASE,
     "GET /swarmd/restores/r1": {"Volumes": [{"Services": ["web"]}]},
     "POST /swarmd/volumes/db/move": MOVE,

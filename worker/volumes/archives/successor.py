@@ -49,7 +49,8 @@ class ArchiveReceiver(VolumeAttempt[AssignedArchive, StandbyProgress]):
         while failures < FAILURES_MAX:
             self._has_answered = False
             try:
-                if (target := self._target(key)) and await run_isolated(self._receive(target)):
+                target = self._target(key)
+                if target is not None and await run_isolated(self._receive(target)):
                     _log.info("received the restore points of standby %s", self.assigned.standby_id)
                     self._report(ended_id=key)
                     return

@@ -160,6 +160,14 @@ def lacking_bytes(path: Path) -> int:
     return max(0, lacking)
 
 
+def excess_bytes(directory: StandbyDirectory) -> int:
+    """How much of the node's steps to delete. A tenth of the free space stays: deleting that would help nobody."""
+    if not (lacking := lacking_bytes(directory.path)):
+        return 0
+    disk, size = os.statvfs(directory.path), sum(map(size_of, oldest_steps(node_stores(directory))))
+    return max(0, min(lacking, size - disk.f_bavail * disk.f_frsize // 10))
+
+
 def _has_journal(standbys: Path) -> bool:
     found = map(StandbyDirectory, (*standbys.iterdir(), *(standbys.parent / REWINDS).glob("*")))
     return any(

@@ -24,7 +24,7 @@ from worker.volumes.points.catalog import POINT_SECONDS, Catalog, Entry
 from worker.volumes.points.store import (
     PointStore,
     evict,
-    lacking_bytes,
+    excess_bytes,
     node_stores,
     oldest_steps,
     size_of,
@@ -60,6 +60,7 @@ class RestorePoints:
         self._reported: tuple[RestorePoint, ...] = ()
         self._newest: RestorePoint | None = None
         """The newest point that it has reported."""
+        self._dropped_at = 0.0
         self._noted: object = None
         """The inputs of the last successful ``note``; None while the catalog may not end with the trees."""
         self._merging: Sequence[Path] = ()
@@ -147,12 +148,13 @@ class RestorePoints:
         self, edit: Callable[[Catalog], Catalog], terms: PointTerms, now: float, *, is_locked: bool
     ) -> tuple[Catalog, int]:
         store, is_staged = self._store, self._directory.staged.exists()
-        if lacking := lacking_bytes(self._directory.path):
+        if lacking := excess_bytes(self._directory):
             evict(oldest_steps(node_stores(self._directory)), lacking)
         stored = store.load()
         catalog = store.restorable(edited := edit(stored))
         dropped = edited.entries[: len(edited.entries) - len(catalog.entries)]
         if lost := {entry.point.id for entry in dropped} & {point.id for point in self._reported}:
+            self._dropped_at = now
             _log.warning(
                 "dropped %d restore points of standby %s: their undo data is missing, or has no room",
                 len(lost),
@@ -187,7 +189,11 @@ class RestorePoints:
         self._newest = points[-1] if points else newest
         if points != self._reported:
             self._reported = points
-            self._report(points=points, points_bytes=self._size_bytes if points else 0)
+            self._report(
+                points=points,
+                points_bytes=self._size_bytes if points else 0,
+                points_dropped_at=self._dropped_at,
+            )
 
     async def run(self) -> Never:
         """Works without the standby's lock, since a sync may take hours."""
@@ -217,7 +223,7 @@ class RestorePoints:
     def _must_give_way(self, entries: Sequence[Entry]) -> bool:
         """Another standby's sync may have deleted the oldest step already."""
         oldest = next(filter(None, map(self._store.steps, pairwise(entries))), ())
-        return bool(lacking_bytes(self._directory.path)) or not all(map(size_of, oldest))
+        return bool(excess_bytes(self._directory)) or not all(map(size_of, oldest))
 
     async def _keep_steps(self) -> Never:
         scrub_at = self._clock.monotonic() + FIRST_SCRUB_SECONDS

@@ -2,6 +2,7 @@
 
 import pytest
 
+from cli.swarmctl.flags.moments import time_or_duration
 from common.operation import OperationState
 from tests.support.statuses import status
 from tests.support.unix_api import Answer
@@ -15,8 +16,18 @@ POINT = {
     "BeforeRelease": 42,
     "BeforeRewind": False,
     "Groups": [
-        {"Volumes": ["db"], "WrittenUntil": "2027-01-02T10:01:40Z", "AgeSeconds": 600},
-        {"Volumes": ["files"], "WrittenUntil": "2027-01-02T10:10:40Z", "AgeSeconds": 60},
+        {
+            "Volumes": ["db"],
+            "NodeID": "n",
+            "WrittenUntil": "2027-01-02T10:01:40Z",
+            "AgeSeconds": 600,
+        },
+        {
+            "Volumes": ["files"],
+            "NodeID": "n",
+            "WrittenUntil": "2027-01-02T10:10:40Z",
+            "AgeSeconds": 60,
+        },
     ],
 }
 PLAN = POINT | {"Changes": ["service web goes back to secret key1"], "NotCovered": ["volume cache"]}
@@ -30,6 +41,7 @@ RELEASE = {"ID": "r1", "Stack": "shop", "Release": 43, "Outcome": "pending"}
         ("--undo", "--at", "5m"),
         ("--at", "yesterday"),
         ("--at", ""),
+        ("--at", "10"),
         ("--before-release", "0"),
     ],
 )
@@ -49,7 +61,9 @@ def test_the_list_has_the_release_of_each_point(api, run):
 def test_without_consent_it_only_shows_what_each_group_gives_up(api, run):
     api.answer(REWIND, PLAN)
     code, out, err = run("stack", "rewind", "--at", "10m", "shop")
-    assert [request.query for request in api.requests] == [{"at": "10m", "dry-run": "1"}]
+    assert [request.query for request in api.requests if request.method == "POST"] == [
+        {"at": "10m", "dry-run": "1"}
+    ]
     assert "volume db since 2027-01-02T10:01:40Z (10m ago)" in out
     assert "volume files since 2027-01-02T10:10:40Z (1m ago)" in out
     assert "secret key1" in out
@@ -59,7 +73,7 @@ def test_without_consent_it_only_shows_what_each_group_gives_up(api, run):
 def test_it_starts_the_point_that_it_has_shown_once(api, run, virtual_time):
     api.answer(REWIND, PLAN, Answer(status=503, body={"message": "no leader"}), RELEASE)
     assert run("stack", "rewind", "--at", "10m", "--yes", "--detach", "shop")[0] == 0
-    _, first, repeated = (request.query for request in api.requests)
+    _, first, repeated = (request.query for request in api.requests if request.method == "POST")
     assert (first["point"], first["id"]) == ("p1", repeated["id"])
 
 
@@ -93,3 +107,8 @@ def test_undo_cancels_a_rewind_that_is_not_committed(api, run):
     api.answer("POST /swarmd/releases/r1/fail", RELEASE)
     code, out, _ = run("stack", "rewind", "--undo", "shop")
     assert (code, "was cancelled" in out, len(api.requests)) == (0, True, 2)
+
+
+def test_days_and_times_of_day_are_understood():
+    assert time_or_duration("2d") == "48h"
+    assert float(time_or_duration("06:02:30")) - float(time_or_duration("06:02")) == 30

@@ -17,6 +17,7 @@ from tests.worker.volumes.standbys.test_pairs import Tasks
 from tests.worker.volumes.standbys.test_standbys import NAMES, swarm
 from worker.volumes import local
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
+from worker.volumes.points import store
 from worker.volumes.standby_directory import StandbyDirectory
 from worker.volumes.standbys import restore_points, rewind_source
 from worker.volumes.standbys.helper.trees import open_indexes
@@ -193,7 +194,7 @@ async def test_points_are_merged_and_expire_without_a_sync_and_go_with_their_ter
 
 async def test_points_give_way_when_an_application_fills_the_disk(tmp_path, monkeypatch):
     async with with_points(tmp_path) as leader:
-        monkeypatch.setattr(restore_points, "lacking_bytes", lambda _: 1)
+        monkeypatch.setattr(restore_points, "excess_bytes", lambda _: 1)
         await eventually(lambda: (points(leader), steps(leader)) == (["p2"], []))
         for text in ("three", "four", "five"):
             leader.write(text)
@@ -232,3 +233,11 @@ async def test_a_clone_gets_the_data_of_a_point(tmp_path):
         assigned = [replace(item, source=replace(item.source, local=source)) for item in assigned]
         assert await clone_copies.clone(b, assigned, replace(standby, sync_id="p2")) == set()
         assert test_clones.trees(b, test_clones.COPIES) == expected
+
+
+async def test_points_that_free_next_to_nothing_stay_on_a_tight_disk(tmp_path, monkeypatch):
+    async with with_points(tmp_path) as leader:
+        monkeypatch.setattr(store, "lacking_bytes", lambda _: 1 << 30)
+        leader.write("three")
+        await leader.run_sync()
+        assert points(leader)[:2] == ["p1", "p2"]
