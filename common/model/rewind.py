@@ -34,6 +34,8 @@ class PointTerms:
     """After ``unchanged_until``. It applies to all points."""
     pinned: tuple[str, ...] = ()
     """Each of these syncs becomes a point, and is not thinned out."""
+    since: Timestamp = 0.0
+    """The services last changed then, so the data of that time becomes a point at once."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

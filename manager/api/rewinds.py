@@ -85,6 +85,7 @@ class Rewinds:
         draft = Release(id=request.query.get("id") or self._new_id(), stack=name, number=0)
         check_id(draft.id, "release")
         selector, preview = self._selector(store.state, request), Json()
+        is_dry_run = flag(request, "dry-run")
 
         def decide(state: State) -> list[Change]:
             if is_started(state, draft):
@@ -92,7 +93,7 @@ class Rewinds:
             releases.refuse_during_rewind(state, name)
             instant = points.chosen(state, name, selector)
             release = requests.drafted(state, draft, instant, is_undo=selector.is_undo)
-            if release.rewind and instant.period:
+            if is_dry_run and release.rewind and instant.period:
                 preview.update(
                     self._rendered(state, instant),
                     Changes=list(requests.effects(state, release, instant.period)),
@@ -100,7 +101,7 @@ class Rewinds:
                 )
             return releases.started(state, release, self._clock.now(), self._new_id)
 
-        if flag(request, "dry-run"):
+        if is_dry_run:
             await store.admitted(store.unfiltered(decide, "the rewind"))
             return json_response(preview)
         await write(store, decide, "the rewind")

@@ -13,6 +13,7 @@ from common.ids import id_source
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
 from manager.api import endpoint_table
+from manager.data.rewinds.loop import RewindLoop
 from manager.security.audit.log import AuditLog
 from manager.services.stacks.apply import advance
 from manager.store.changes import Create
@@ -138,7 +139,9 @@ def _apply_deploys(swarm: ApiSwarm) -> None:
         index = await propose(changes, **options)
         for key in [key for key, release in store.state.releases.items() if release.pending]:
             while swarm.applies_deploys and (release := store.state.releases[key]).is_applying:
-                if not (due := advance(store.state, release, swarm.clock.now(), new_id).changes):
+                now = swarm.clock.now()
+                due = RewindLoop().reconcile(store.state, release.stack, now, new_id).changes
+                if not (due := due or advance(store.state, release, now, new_id).changes):
                     break
                 await propose(due)
         return index

@@ -23,7 +23,7 @@ from common.text.wording import named
 
 Json = dict[str, Any]
 _UNSUPPORTED: Final = "this manager does not support stack rewind: upgrade swarmd"
-_UNCHANGED: Final = "The data is unchanged, and the services start again."
+_UNCHANGED: Final = "The data is unchanged, and the stack is no longer stopped."
 _COLUMNS: Final = {"Time": "TIME", "Age": "AGE", "Release": "RELEASE", "Note": "NOTE"}
 _UNCHANGED_SECONDS_MIN: Final = 60
 

@@ -18,7 +18,7 @@ from manager.services.stacks.point_wait import points_seconds
 from manager.store.state import State
 from manager.volumes.claims import is_node_lost, name_of_node
 from manager.volumes.histories import derived_id
-from manager.volumes.standbys import created_empty_at, source_copies
+from manager.volumes.standbys import created_empty_at, current_copies, source_copies
 
 MARGIN_SECONDS: Final = 1.0
 """A node's swarm time is late by the delay of the leader's answers."""
@@ -68,11 +68,9 @@ def periods_of(state: State, stack: str) -> list[StackPeriod]:
 
 def standbys_with_points(state: State, stack: str) -> list[Standby]:
     """One for each group of volumes: while a standby is replaced, that with the oldest point."""
-    found: dict[tuple[str, str], Standby] = {}
+    found: dict[str, Standby] = {}
     for standby in sorted(state.standbys_by_stack.of(stack), key=_first_point):
-        keys = [
-            (copy.name, copy.node_id) for copy in source_copies(state, standby) if not copy.stale
-        ]
+        keys = [copy.id for copy in current_copies(state, standby)]
         if found.keys().isdisjoint(keys):
             found |= dict.fromkeys(keys, standby)
     return list({standby.id: standby for _, standby in sorted(found.items())}.values())
@@ -160,6 +158,8 @@ def why_unavailable(state: State, stack: str) -> str:
             host = name_of_node(state, standby.target_id)
             return f"the restore points of stack {stack} are on node {host}, which is down"
     if not any(standby.target.points for standby in standbys):
+        for missing in missing_points(state, stack):
+            return missing.text
         return f"stack {stack} has no restore points yet: they need a complete standby, upgraded nodes and disk space"
     return ""
 

@@ -23,9 +23,8 @@ def delays(state: State, stack: str) -> Iterator[str]:
     """Yields why volumes still wait for a committed rewind, which may outlast its release."""
     for standby in state.standbys_by_stack.of(stack):
         order, host = standby.rewind, name_of_node(state, standby.source_id)
-        if not (order and order.is_committed and current_copies(state, standby)) or standby.is_done(
-            standby.source
-        ):
+        is_waiting = current_copies(state, standby) and not standby.is_done(standby.source)
+        if not (order and order.is_committed and is_waiting):
             continue
         if is_node_lost(state, standby.source_id):
             yield (

@@ -79,10 +79,9 @@ class _Step:
         kept = {(standby.id, point.id) for standby in standbys for point in standby.target.points}
         wanted = {(group.standby_id, group.point_id) for group in self._rewind.groups}
         present = set(release.point.ids if release.point else ())
-        is_kept = wanted <= kept and present <= {key for _, key in kept}
-        return why_no_rewind(state, release.stack) or (
-            "" if is_kept else "its restore point is gone"
-        )
+        is_gone = not (wanted <= kept and present <= {key for _, key in kept})
+        why = why_no_rewind(state, release.stack)
+        return why or ("its restore point is gone" if is_gone else "")
 
     def _stop(self) -> list[Change]:
         state, release = self._state, self._release
@@ -93,12 +92,10 @@ class _Step:
             services = state.services_by_stack.of(release.stack)
             specs = (service.spec.task_template.container_spec for service in services)
             since = release.created_at + max(map(stop_grace_seconds, specs), default=0.0)
-            late = [task for task in tasks if stop_deadline(task, since) <= self._now]
-            return (
-                self._fail(f"a task of service {late[0].service_name} has not stopped")
-                if late
-                else []
-            )
+            for task in tasks:
+                if stop_deadline(task, since) <= self._now:
+                    return self._fail(f"a task of service {task.service_name} has not stopped")
+            return []
         if not (release.point and release.point.at):
             return [*release_points.take(state, release, LAST_SYNC_SECONDS_MAX, self._now).changes]
         if release.point.error:
@@ -119,9 +116,8 @@ class _Step:
         state, standbys = self._state, self._standbys.values()
         period, present = open_period(state, self._release.stack), self._release.point
         if not (period and present and period.id == present.period_id):
-            return self._fail(
-                "another client has changed the services"
-            )  # no undo would return that
+            # No undo would bring that change back.
+            return self._fail("another client has changed the services")
         if error := next(filter(None, (step_error(state, standby) for standby in standbys)), ""):
             return self._fail(error)
         nodes = (key for standby in standbys for key in (standby.source_id, standby.target_id))
@@ -173,9 +169,8 @@ class _Step:
         step_id = standby.rewind.step_id
         if self._now >= self._release.updated_at + APPLY_SECONDS_MAX:
             return standby.source.ended_id != step_id
-        is_verifying = standby.target.ended_id != step_id and not is_node_lost(
-            self._state, standby.target_id
-        )
+        is_up = not is_node_lost(self._state, standby.target_id)
+        is_verifying = is_up and standby.target.ended_id != step_id
         return is_verifying or not standby.is_done(standby.source)
 
     def _in_phase(self, phase: RewindPhase) -> Release:

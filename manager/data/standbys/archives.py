@@ -177,6 +177,9 @@ def missing_points(state: State, stack: str) -> Iterator[MissingPoints]:
         elif is_node_lost(state, archive.node_id):
             yield MissingPoints("waiting", f"{what} are on node {host}, which is down")
         elif successor is None:
-            yield MissingPoints("waiting", f"{what} wait on node {host} for a new standby")
+            advice = "if `swarmctl status` finds no node for one, activate or add a node, or remove all others"
+            yield MissingPoints(
+                "waiting", f"{what} wait on node {host} for a new standby; {advice}"
+            )
         else:
             yield MissingPoints("transferring", f"{what} are being transferred from node {host}")

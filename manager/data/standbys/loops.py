@@ -9,7 +9,7 @@ from common.model.read_check import ReadCheck
 from common.model.recovery import Recovery
 from common.model.rewind import PointArchive
 from common.model.service import Service
-from common.model.stack import Release, Stack
+from common.model.stack import Release, Stack, StackPeriod
 from common.model.standby import Standby
 from common.model.task import Task
 from common.model.volume import VolumeCopy
@@ -63,7 +63,19 @@ class StandbySyncLoop:
     """Notes stops, requests syncs, and awaits the deletion of a standby in deletion; its key is the id of a standby."""
 
     name = "standby syncs"
-    kinds = (Cluster, Node, Service, Task, VolumeCopy, Recovery, Standby, ReadCheck, Stack, Release)
+    kinds = (
+        Cluster,
+        Node,
+        Service,
+        Task,
+        VolumeCopy,
+        Recovery,
+        Standby,
+        ReadCheck,
+        Stack,
+        Release,
+        StackPeriod,
+    )
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -167,7 +179,7 @@ def _standbys(state: State, changed: Changed) -> Iterable[Standby]:
             return standby, *others
         case Node(id=node_id) | Recovery(node_id=node_id):
             return *state.standbys_by_source.of(node_id), *state.standbys_by_target.of(node_id)
-        case Release(stack=stack):
+        case Release(stack=stack) | StackPeriod(stack=stack):
             return state.standbys_by_stack.of(stack)
         case ReadCheck(subject_id=key):
             return [state.standbys[key]] if key in state.standbys else ()

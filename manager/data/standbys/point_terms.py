@@ -62,4 +62,9 @@ def _terms(state: State, standby: Standby) -> PointTerms | None:
             pinned += (group.point_id for group in release.rewind.groups)
         pinned += release.point.ids if release.point else ()
     pinned += [standby.point_request.sync_id] if standby.point_request else ()
-    return PointTerms(keep_seconds=seconds, pinned=tuple(dict.fromkeys(filter(None, pinned))))
+    since = max(
+        (period.began_at for period in state.periods_by_stack.of(standby.stack)), default=0.0
+    )
+    return PointTerms(
+        keep_seconds=seconds, since=since, pinned=tuple(dict.fromkeys(filter(None, pinned)))
+    )

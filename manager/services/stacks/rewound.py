@@ -117,7 +117,7 @@ def rewound(before: Service | None, after: Service, period: StackPeriod) -> Serv
 
 
 def _runs(present: JobStatus, earlier: JobStatus) -> Iterator[Run]:
-    """The numbers go on, but only the runs that the data has keep their outcome."""
+    """Runs keep their numbers. Those that the earlier data lacks are marked as undone."""
     known = {
         (run.number, run.started_at): run
         for run in earlier.runs

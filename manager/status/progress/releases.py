@@ -58,10 +58,8 @@ def status(state: State, query: Query, now: float) -> Status:
     if release is None:
         raise NotFoundError(f"release {query.id[:100]} not found")
     if release.rewind and release.locks_stack:
-        awaited, warnings = (
-            awaited_step(state, release, release.rewind),
-            tuple(delays(state, release.stack)),
-        )
+        awaited = awaited_step(state, release, release.rewind)
+        warnings = tuple(delays(state, release.stack))
         return Status(
             "release", release.id, OperationState.RUNNING, waits_for=(awaited,), warnings=warnings
         )

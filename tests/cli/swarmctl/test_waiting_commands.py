@@ -59,6 +59,7 @@ OTHER_SLEEPS = {
     "commands.route_logs._follow": "asks for new requests, and waits for no result",
     "forward.command.Forwarder": "repeats a connection to a task that has failed",
     "first_probes.probe_warnings": "asks a worker, which has no operations, for its probes",
+    "compose.route_checks.RouteChecks": "repeats a request to a task that may still be starting",
     "containers.stats.stats": "redraws statistics",
 }
 """Everything that may sleep, apart from the dashboard's server and the ssh commands of ``cluster``."""

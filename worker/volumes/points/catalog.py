@@ -92,7 +92,9 @@ def retained(entries: Sequence[Entry], terms: PointTerms, now: float) -> tuple[E
         return ()
     points = [entry.point for entry in entries if entry.is_listed or entry.point.id in terms.pinned]
     last = entries[-1].point
-    if not points or (last not in points and now >= last.read_at + POINT_SECONDS):
+    until = points[-1].unchanged_until if points else None
+    is_due = now >= last.read_at + POINT_SECONDS or (until is not None and until < terms.since)
+    if not points or (last not in points and is_due):
         points.append(last)
     thinned = {point.id for point, later in pairwise(points[1:]) if _is_thinned(point, later, now)}
     ids = [point.id for point in points if point.id in terms.pinned or point.id not in thinned]

@@ -29,6 +29,7 @@ TESTED_ELSEWHERE = {
     "services.x.attach",
     "x-swarmd.protect.max-loss",
     "x-swarmd.protect.failover-after",
+    "x-swarmd.protect.restore-points",
     "x-swarmd.ship-files",
 }
 BASE = {
@@ -69,6 +70,7 @@ SIBLINGS = {
 """What an object needs beside the key, by the end of its path."""
 VALUES = {
     "protect.failover-after": "never",
+    "protect.restore-points": "7d",
     "include[0].path": "empty.yaml",
     "include[0].env_file": "b",
     "additional_contexts.x": "docker-image://a",

@@ -13,7 +13,11 @@ from manager.cluster.forwarding.volume_relay import STREAMS_PER_SOURCE_MAX, Volu
 MOVE = VolumeMove(id="m1", volumes=("db",), source_id="a", target_id="b")
 MOVES = {"m1": MOVE, "m2": replace(MOVE, id="m2", phase=MovePhase.DONE)}
 STANDBY = Standby(id="s1", volumes=(), source_id="a", target_id="b", sync_id="p")
-STATE = SimpleNamespace(moves=MOVES, standbys={"s1": STANDBY, "s2": replace(STANDBY, sync_id="")})
+STATE = SimpleNamespace(
+    moves=MOVES,
+    archives={"a1": SimpleNamespace(successor_id="s1", node_id="c")},
+    standbys={"s1": STANDBY, "s2": replace(STANDBY, sync_id="")},
+)
 
 
 class Leader:
@@ -28,7 +32,7 @@ class Leader:
 
 @pytest.mark.parametrize(
     ("node_id", "move_id"),
-    [("c", "m1"), ("a", "m1"), ("b", "m2"), ("b", "m9"), ("c", "s1"), ("b", "s2")],
+    [("c", "m1"), ("a", "m1"), ("b", "m2"), ("b", "m9"), ("c", "s1"), ("b", "s2"), ("a", "a1")],
 )
 async def test_other_nodes_and_other_moves_are_refused(node_id, move_id):
     leader = Leader()

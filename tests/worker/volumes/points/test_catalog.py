@@ -98,3 +98,10 @@ def test_only_a_point_from_the_middle_of_a_large_change_is_given_up(sizes, pinne
     points = (RestorePoint(id=str(at), began_at=at, read_at=at) for at in range(4))
     entries = [Entry(point=point, digests={"db": point.id}, is_listed=True) for point in points]
     assert times(Catalog(entries=condensed(entries, sizes, pinned))) == left
+
+
+def test_a_change_of_the_services_gets_a_point_at_once():
+    catalog = synced(synced(Catalog(), 100), 110)
+    for at in (120, 130, 140):
+        catalog = synced(catalog, at, replace(TERMS, since=115))
+    assert times(catalog) == [100, 120]
