@@ -11,7 +11,9 @@ import pytest
 from tests.simulation.operated_rewinds import operated_rewinds
 from tests.simulation.test_seeds import seeds
 from tests.support.careless_operator import StuckError
+from tests.support.fake_points import FakePoints
 from tests.support.rewind_operator import RewindOperator
+from tests.support.rewind_oracle import Rule
 
 INCIDENTS = 2
 
@@ -42,3 +44,9 @@ def test_a_rewind_happens_completely_or_not_at_all(seed, tmp_path, caplog):
     done = run(seed, tmp_path)
     assert done["committed"] + done["aborted"] >= INCIDENTS
     assert not [record for record in caplog.records if record.exc_info], "a loop has failed"
+
+
+def test_the_oracle_rejects_a_rewind_that_leaves_the_data(tmp_path, monkeypatch):
+    monkeypatch.setattr(FakePoints, "apply", lambda *_, **__: None)
+    with pytest.raises(AssertionError, match=Rule.ALL.value):
+        run(0, tmp_path)
