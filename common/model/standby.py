@@ -204,6 +204,11 @@ class Standby(Stored):
         )
 
     @property
+    def has_committed_rewind(self) -> bool:
+        """Whether a node may have yet to apply a rewind that can no longer be given up."""
+        return self.rewind is not None and self.rewind.is_committed
+
+    @property
     def is_locked(self) -> bool:
         """Whether nothing but a rewind or a recovery may use its volumes, or end it."""
         return bool(self.locked_by or (self.rewind and not self.is_done(self.source)))

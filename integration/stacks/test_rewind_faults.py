@@ -64,7 +64,7 @@ def test_a_power_cut_leaves_the_past_or_the_present_and_a_way_to_the_other(site,
     victims = {"standby": [standby], "all": [source, standby, third]}.get(victim, [source])
 
     def is_due():
-        rewind = site.latest()["Rewind"]
+        rewind = site.latest().get("Rewind")
         return rewind and PHASES.index(rewind["Phase"]) >= PHASES.index(phase)
 
     def ended():

@@ -294,6 +294,12 @@ def _as_target(state: State, release: Release) -> Json:
     return {"Restorable": history.is_restorable(state, release), "Obstacle": reason}
 
 
+def _rewind_field(release: Release) -> Json:
+    if release.rewind is None:
+        return {}
+    return {"Rewind": {"Phase": release.rewind.phase.value, "Committed": release.has_rewound}}
+
+
 def _rendered(state: State, release: Release) -> Json:
     others = history.history_of(state, release.stack)
     return {
@@ -316,8 +322,7 @@ def _rendered(state: State, release: Release) -> Json:
         "RollbackID": next((one.id for one in others if one.undoes == release.number), ""),
         "Recovered": release.has_recovered,
         "Warnings": [*release.warnings, *point_warnings(release)],
-        "Rewind": release.rewind
-        and {"Phase": release.rewind.phase.value, "Committed": release.has_rewound},
+        **_rewind_field(release),
         "Services": [
             {
                 "Name": one.name,

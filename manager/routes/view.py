@@ -53,7 +53,10 @@ class RouteView:
     def is_moving(self, service: Service, route: Route) -> bool:
         """Whether a release that has not succeeded shares the route. If it has stopped, the stack has that problem."""
         release = latest_release(self.state, stack_of(service.spec))
-        is_unfinished = release is not None and (release.is_applying or bool(release.pending))
+        is_unfinished = release is not None and (
+            release.is_applying
+            or bool(release.pending or (release.rewind and not release.has_rewound))
+        )
         return is_unfinished and is_shared(self.state, route)
 
     def closed_below(self, service: Service) -> list[ClosedPath]:

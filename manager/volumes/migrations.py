@@ -14,7 +14,8 @@ from common.model.stack import STACK_LABEL
 from common.model.task import Task
 from common.model.volume import VolumeCopy
 from common.services.depends_on import Condition, known_dependencies
-from common.services.jobs import Kind, kind_of, pending_run, slot_count
+from common.services.jobs import Kind, kind_of, last_success_at, pending_run, slot_count
+from common.services.revisions import current_revision, revisions_of
 from common.services.service_volumes import mounts_volumes
 from common.text.wording import named
 from manager.store.changes import Change, Update
@@ -137,6 +138,19 @@ def awaited_migrations(state: State, labels: Mapping[str, str]) -> Iterator[Serv
         is_awaited = one.required and one.condition is Condition.COMPLETED
         if is_awaited and (other := state.service_named(one.service)) is not None:
             yield other
+
+
+def before_first_start(state: State, service: Service) -> list[Service]:
+    """The migrations that have kept a new service from ever starting."""
+    if any(revision.outcome is Outcome.SUCCEEDED for revision in revisions_of(service)):
+        return []
+    return [
+        migration
+        for migration in filter(is_migration, awaited_migrations(state, service.spec.labels))
+        if current_revision(migration).outcome is not Outcome.SUCCEEDED
+        and migration.job_status
+        and last_success_at(migration.job_status) < service.created_at
+    ]
 
 
 def _undone_by(service: Service) -> tuple[str, ...]:

@@ -46,6 +46,10 @@ def test_a_rewind_happens_completely_or_not_at_all(seed, tmp_path, caplog):
     assert not [record for record in caplog.records if record.exc_info], "a loop has failed"
 
 
+def test_a_failover_does_not_wait_for_a_service_whose_first_migration_has_failed(tmp_path):
+    assert run(793, tmp_path)["aborted"]
+
+
 def test_the_oracle_rejects_a_rewind_that_leaves_the_data(tmp_path, monkeypatch):
     monkeypatch.setattr(FakePoints, "apply", lambda *_, **__: None)
     with pytest.raises(AssertionError, match=Rule.ALL.value):

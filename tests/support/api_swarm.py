@@ -131,17 +131,19 @@ async def api_swarm(*, is_manager: bool = True) -> AsyncIterator[ApiSwarm]:
 
 
 def _apply_deploys(swarm: ApiSwarm) -> None:
-    """Writes the services of submitted deploys, as the leader does. It judges no release."""
+    """Writes the services of submitted deploys, after their restore points, as the leader does."""
     store, new_id = swarm.store, id_source(random.Random(11))
     propose = store.propose
 
     async def propose_and_apply(changes, **options):
         index = await propose(changes, **options)
-        for key in [key for key, release in store.state.releases.items() if release.pending]:
+        for key in [key for key, release in store.state.releases.items() if release.is_applying]:
             while swarm.applies_deploys and (release := store.state.releases[key]).is_applying:
                 now = swarm.clock.now()
                 due = RewindLoop().reconcile(store.state, release.stack, now, new_id).changes
-                if not (due := due or advance(store.state, release, now, new_id).changes):
+                if not (due or release.is_rollback):
+                    due = advance(store.state, release, now, new_id).changes
+                if not due:
                     break
                 await propose(due)
         return index

@@ -31,6 +31,7 @@ from manager.store.state import State
 from manager.volumes.claims import is_node_lost, live_users
 from manager.volumes.grants import is_confirmed_off, why_may_still_serve
 from manager.volumes.migrations import (
+    before_first_start,
     is_being_repeated,
     is_undone,
     marks_of_switch,
@@ -290,6 +291,13 @@ def _of_service(state: State, service: Service, goal: Goal, now: float) -> Conve
     if volumes is not None and any(volumes.eviction(task) for task in tasks if may_run(task)):
         return PENDING  # it runs on a copy that the switch has replaced
     convergence = judge(state, service, goal, now)
+    for migration in before_first_start(state, service):
+        if convergence.outcome is Outcome.PENDING and not (
+            pending_run(migration) or is_undone(migration)
+        ):
+            convergence = Convergence(
+                Outcome.FAILED, f"its migration {migration.spec.name} has failed"
+            )
     return replace(
         convergence, reason=f"service {service.spec.name} is not running: {convergence.reason}"
     )

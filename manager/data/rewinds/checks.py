@@ -48,7 +48,7 @@ def _refusals(state: State, standby: Standby) -> Iterator[str]:
     copies = source_copies(state, standby)
     if standby.joining or len(copies) < len(standby.volumes):
         yield f"the standby of volume {standby.names[0]} is adapting to other volumes: try again afterwards"
-    if standby.rewind and standby.rewind.is_committed:
+    if standby.has_committed_rewind:
         yield f"the standby of volume {standby.names[0]} has not finished the previous rewind"
     parts = state.backup.assigned_to(standby.source_id)
     for copy in copies:

@@ -7,13 +7,12 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from common.model.service import Outcome, Service
+from common.model.service import Service
 from common.model.stack import StackPeriod
 from common.releases.latest import pending_release
-from common.services.jobs import last_run, last_success_at, pending_run
+from common.services.jobs import last_run, pending_run
 from common.services.revisions import (
     awaits_promotion,
-    current_revision,
     is_under_way,
     revisions_of,
 )
@@ -32,7 +31,7 @@ from manager.store.changes import Create, Delete, Update
 from manager.store.decision import Decision, NewId
 from manager.store.state import State
 from manager.volumes.histories import derived_id
-from manager.volumes.migrations import awaited_migrations, is_migration
+from manager.volumes.migrations import before_first_start, is_migration
 
 PERIODS_MAX: Final = 40
 """Per stack. Those without a restore point are dropped first."""
@@ -46,7 +45,8 @@ def open_period(state: State, stack: str) -> StackPeriod | None:
 def record(state: State, stack: str, now: float, new_id: NewId, *, is_needed: bool) -> Decision:
     """Ends, begins or drops a period. One begins only at rest, unless it ``is_needed`` for the point of a release."""
     seconds, current = points_seconds(state, stack), open_period(state, stack)
-    started = (item for item in services_of(state, stack) if not _awaits_first_start(state, item))
+    # A rewind would start the others on data that lacks their migration.
+    started = (item for item in services_of(state, stack) if not before_first_start(state, item))
     services = sorted(started if seconds else (), key=lambda item: item.id)
     digest = derived_id(*map(_mark, services))
     if current and current.digest != digest:
@@ -57,17 +57,6 @@ def record(state: State, stack: str, now: float, new_id: NewId, *, is_needed: bo
         period = StackPeriod(id=new_id(), stack=stack, began_at=now, digest=digest)
         return Decision(changes=(Create(object=_with_services(state, period, services)),))
     return _trim(state, stack, seconds, now)
-
-
-def _awaits_first_start(state: State, service: Service) -> bool:
-    """A rewind would start such a service, on data that lacks its migration."""
-    awaited = filter(is_migration, awaited_migrations(state, service.spec.labels))
-    return all(item.outcome is not Outcome.SUCCEEDED for item in revisions_of(service)) and any(
-        current_revision(migration).outcome is not Outcome.SUCCEEDED
-        and migration.job_status
-        and last_success_at(migration.job_status) < service.created_at
-        for migration in awaited
-    )
 
 
 def _mark(service: Service) -> str:

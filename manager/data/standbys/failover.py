@@ -264,7 +264,7 @@ def _plan_from(state: State, cover: Cover, now: float, *, waits: bool) -> Plan |
     if not names or not needed_names(group) <= names <= set(group.names):
         return Reason(Code.OTHER_VOLUMES)
     failover = Failover(data_at=standby.data_at, fenced_at=_written_until(state, standby))
-    is_rewound = standby.rewind is not None and standby.rewind.is_committed
+    is_rewound = standby.has_committed_rewind
     groups = (
         replace(one, failover=failover, is_rewound=is_rewound) if one.is_open else one
         for one in planned.groups

@@ -43,7 +43,7 @@ def _must_apply(state: State, standby: Standby) -> bool:
 
 def _stack(state: State, standby: Standby) -> str:
     """The stack that wants its restore points; "" if none does."""
-    if standby.rewind and standby.rewind.is_committed:
+    if standby.has_committed_rewind:
         return standby.stack
     copies = source_copies(state, standby)
     users = (user.service.protection for copy in copies for user in live_users(state, copy))
