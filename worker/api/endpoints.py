@@ -224,7 +224,7 @@ def endpoint_table(
         Endpoint("POST /swarmd/containers/{id}/forward", forward.connect,
                  reach, Action("container forward", Kind.SESSION, details=("port",)), LOCAL),
         Endpoint("POST /swarmd/containers/{id}/probe", forward.probe,
-                 _deploy_if(roles, container_guards.probe), quiet("container probe"), LOCAL),
+                 _deploy_if(roles, container_guards.probe), change("container probe"), LOCAL),
         # files
         Endpoint("HEAD /containers/{id}/archive", archive.head, enter, quiet("container stat"), LOCAL),
         Endpoint("GET /containers/{id}/archive", archive.get,

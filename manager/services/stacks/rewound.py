@@ -13,7 +13,7 @@ from common.routes.labels import known_routes
 from common.services.revisions import current_revision
 from manager.orchestrator import transitions
 from manager.routes.basic_auth import reference_of
-from manager.services.stacks.history import services_of, why_member_not_restorable
+from manager.services.stacks.history import objects_of, services_of, why_member_not_restorable
 from manager.store.state import State
 
 _UNDONE: Final = "undone by a rewind"
@@ -59,9 +59,11 @@ def why_not_restorable(state: State, period: StackPeriod | None) -> str:
     if period is None:
         return "its services of that time are no longer known, or a release was changing them"
     for member in members_of(state, period):
+        for _, key, _ in objects_of(member.spec) if member.spec else ():
+            if key in period.networks and key not in state.networks:  # a spec has only its id
+                return f"service {member.name}: its network {period.networks[key]} has been removed"
         if why := why_member_not_restorable(state, period.stack, member):
-            words = (period.networks.get(word, word) for word in why.split(" "))
-            return f"service {member.name}: {' '.join(words)}"
+            return f"service {member.name}: {why}"
     return ""
 
 

@@ -394,6 +394,7 @@ NEEDS = {
     "it is down and too old": (task(FIRST), down("n2"), standby(data_at=700), SUSPENDED),
     "but another is up": (task(FIRST), down("n2"), standby(data_at=700), standby(id="r", target_id="n3"), UNCHANGED),
     "but the source may be dead": (task(FIRST), down("n2"), standby(data_at=700), disconnected("n1"), UNCHANGED),
+    "it is on the same host": (task(FIRST), standby(target_id="n1"), SUSPENDED),
     "it is too old, but up": (task(FIRST), standby(data_at=1), UNCHANGED),
     "the quorum needs the source": (task(FIRST), as_manager(NEW), M2, SUSPENDED),
     "the quorum needs the target": (task(FIRST), as_manager(new_node("n2")), UNCHANGED),
