@@ -141,6 +141,13 @@ def interrupt_deploys(seed: int, rounds: int) -> None:
     run_pytest("tests/simulation/test_release_operator.py", SWARMD_DEPLOY_SEEDS=f"{seed}:{end}")
 
 
+def draw_rewinds(seed: int, rounds: int) -> None:
+    """Runs rewinds and undos under faults in virtual time, and judges them by rows and versions."""
+    end = seed + rounds * OPERATOR_SEEDS_PER_ROUND
+    print(f"==> rewinds: seeds {seed} to {end - 1}", flush=True)
+    run_pytest("tests/simulation/test_rewind_operator.py", SWARMD_REWIND_SEEDS=f"{seed}:{end}")
+
+
 def simulate_agents(seed: int, rounds: int) -> None:
     """One leader with 5,000 agents in one process and virtual time, a seed a run."""
     count = max(1, rounds // ROUNDS_PER_FLEET)
@@ -307,6 +314,7 @@ PARTS = {
     "backups": run_backups,
     "releases": check_releases,
     "deploys": interrupt_deploys,
+    "rewinds": draw_rewinds,
     "routes": run_routes,
     "upgrade": run_upgrades,
 }
