@@ -11,7 +11,8 @@ def test_a_time_just_after_a_rewind_does_not_bring_back_what_it_gave_up(released
     site, operator = released(compose(1), compose(2))
     assert operator.rewind(BEFORE_2)
     at = site.state.time.to_calendar(site.release.point.at)
-    for seconds, release in ((1, 2), (3, 1)):
+    # The point before the rewind, its target, and then the first point of the rewound data.
+    for seconds, release in ((1, 2), (2.5, 1), (3.5, 3)):
         assert chosen(site.state, "shop", Selector(at=at + seconds)).period.release == release
 
 
