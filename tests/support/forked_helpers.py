@@ -21,6 +21,7 @@ MODULES = {
         UNPACKER,
         "worker.volumes.transfer.main",
         "worker.volumes.standbys.helper.main",
+        "worker.volumes.archives.main",
         "worker.volumes.clones.main",
     )
 }

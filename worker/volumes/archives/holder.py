@@ -3,6 +3,7 @@
 import math
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Final, Never
 
 from common.aio.isolated_task import run_whole
@@ -25,8 +26,9 @@ from worker.volumes.standbys.restore_points import CHECK_SECONDS
 from worker.volumes.standbys.session import run_job
 from worker.volumes.transfer.helper import Helper, start_helper
 
+PROGRAM: Final = Path(__file__).with_name("main.py")
 ROUNDS_MAX: Final = 10
-"""A copy takes no lock, so it needs another round if a sync has changed the trees meanwhile."""
+"""A copy takes no lock, so it starts again if a sync has changed the trees meanwhile."""
 REPLAY_SECONDS: Final = 0.1
 """Between two checks whether a journal has been replayed."""
 
@@ -39,7 +41,7 @@ class ArchiveHolder(VolumeAttempt[AssignedArchive, StandbyProgress]):
         self._store = volumes.standbys
         self._standby = self._store.directory(assigned.standby_id)
         self._archive = self._store.directory(assigned.id)
-        self._has_read = self._is_late = False
+        self._has_outline = self._has_read = self._is_late = False
         self._error, self._copy_began_at = "", math.inf
 
     async def run(self) -> Never:
@@ -98,40 +100,46 @@ class ArchiveHolder(VolumeAttempt[AssignedArchive, StandbyProgress]):
         self._volumes.changed.notify()
 
     async def wait_for_copy(self, seconds: float) -> None:
-        """Precedes the installation of the standby's trees. A copy that takes longer than this in all is given up."""
+        """Precedes the installation of the standby's trees. A late copy continues if it has its outline."""
         changed = self._volumes.changed
         seconds = max(0.0, seconds - max(0.0, self._clock.monotonic() - self._copy_began_at))
         if not await changed.until(lambda: self._has_read or not self._is_wanted(), seconds):
-            self._is_late = True
+            self._is_late, self._has_read = True, self._has_outline
             changed.notify()
 
     async def _copy(self) -> None:
-        from worker.volumes.clones.copier import PROGRAM, headroom_bytes  # noqa: PLC0415 - rarely needed
+        for _ in range(ROUNDS_MAX):
+            async with (
+                scratch_directory(self._store, self.assigned.id) as path,
+                start_helper(PROGRAM, scratch=self._store.root) as helper,
+            ):
+                if await self._read(helper, draft := ArchiveDirectory(path)):
+                    self._note_read()
+                    await _run_step(helper, "commit")
+                    await run_whole(on_disk(draft.commit, self._archive.path))
+                    return
+            if self._is_late:
+                raise ConflictError("a large file was overwritten before its copy was complete")
+        raise ConflictError("the standby has kept changing")
 
-        async with (
-            scratch_directory(self._store, self.assigned.id) as path,
-            start_helper(PROGRAM, scratch=self._store.root) as helper,
-        ):
-            draft, names = ArchiveDirectory(path), (await self._settled()).trees
-            for name in names:
-                await on_disk(make_directory, draft.tree(name))
-            await helper.send_line(
-                paths={name: str(self._standby.tree(name)) for name in names},
-                staged={name: str(draft.tree(name)) for name in names},
-                headroom_bytes=await on_disk(headroom_bytes, self._store),
-            )
-            await _run_step(helper, step="begin")
-            for _ in range(ROUNDS_MAX):
-                generation = await self._settled()
-                await _run_step(helper, step="copy")
-                await run_whole(on_disk(draft.link_points, self._standby, generation))
-                if generation.trees == (await self._settled()).trees:
-                    break
-            else:
-                raise ConflictError("the standby has kept changing")
-            self._note_read()
-            await _run_step(helper, step="commit", digests={})
-            await run_whole(on_disk(draft.commit, self._archive.path))
+    async def _read(self, helper: Helper, draft: ArchiveDirectory) -> bool:
+        """Returns whether the draft has exactly one generation."""
+        from worker.volumes.clones.copier import headroom_bytes  # noqa: PLC0415 - rarely needed
+
+        generation, standby = await self._settled(), self._standby
+        for name in generation.trees:
+            await on_disk(make_directory, draft.tree(name))
+        await helper.send_line(
+            targets={str(standby.tree(name)): str(draft.tree(name)) for name in generation.trees},
+            headroom_bytes=await on_disk(headroom_bytes, self._store),
+        )
+        await _run_step(helper, "outline")
+        await run_whole(on_disk(draft.link_points, standby, generation))
+        try:
+            self._has_outline = generation.trees == (await self._settled()).trees
+            return self._has_outline and await _run_step(helper, "fill")
+        finally:
+            self._has_outline = False
 
     async def _settled(self) -> Generation:
         while generation := await on_disk(whole_generation, self._standby):
@@ -161,7 +169,6 @@ class ArchiveHolder(VolumeAttempt[AssignedArchive, StandbyProgress]):
             await run_job("send", self._archive, stream, scratch=str(scratch), names=list(records))
 
 
-async def _run_step(helper: Helper, **step: object) -> None:
-    await helper.send_line(**step)
-    while "result" not in await helper.next_line():
-        pass
+async def _run_step(helper: Helper, step: str) -> bool:
+    await helper.send_line(step=step)
+    return bool((await helper.next_line())["result"])

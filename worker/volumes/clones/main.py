@@ -4,9 +4,7 @@ The daemon sends the job as a line of JSON, and then a line for each step. The h
 progress, and then the result. See ``transfer.process`` for the sockets and errors.
 """
 
-import json
 import os
-import socket
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
@@ -27,7 +25,7 @@ from worker.volumes.transfer import inodes
 from worker.volumes.transfer import messages as wire
 from worker.volumes.transfer.content import SEGMENT_BYTES, Segment, segments
 from worker.volumes.transfer.freeze_sender import FreezeSender
-from worker.volumes.transfer.process import CONTROL, run_helper, say
+from worker.volumes.transfer.process import run_steps, say
 from worker.volumes.transfer.space import SpaceGuard
 from worker.volumes.transfer.tree_sync import sync_tree
 from worker.volumes.transfer.writer import PACED_BYTES, TreeWriter
@@ -167,17 +165,9 @@ class LocalCopy(Rounds):
         self._space.require(0, 0)
 
 
-def _serve(_connection: socket.socket) -> None:
-    with os.fdopen(CONTROL, "rb", closefd=False) as control:
-        lines = map(json.loads, control)
-        copy = LocalCopy(**next(lines))
-        for line in lines:
-            say(result=getattr(copy, line.pop("step"))(**line))
-
-
 def main() -> int:
     """Returns the exit code."""
-    return run_helper(_serve, is_source=True)
+    return run_steps(LocalCopy)
 
 
 if __name__ == "__main__":

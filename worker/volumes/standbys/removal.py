@@ -25,7 +25,7 @@ async def remove_standby(
     clock: Clock,
     is_assigned: Callable[[], bool],
     order: Callable[[], AssignedStandby | None],
-    has_archive: Callable[[], bool] = bool,
+    has_archive: Callable[[], bool],
 ) -> bool:
     """Returns False, and logs why, if it is still there. ``order`` gives the present order to delete it.
 

@@ -32,6 +32,19 @@ def run_helper(work: Callable[[socket.socket], None], *, is_source: bool) -> int
     return 0
 
 
+def run_steps(job: Callable[..., object]) -> int:
+    """Creates a job from the daemon's first line. Each further line names a method, and is answered with its result."""
+
+    def serve(_connection: socket.socket) -> None:
+        with os.fdopen(CONTROL, "rb", closefd=False) as control:
+            lines = map(json.loads, control)
+            steps = job(**next(lines))
+            for line in lines:
+                say(result=getattr(steps, line.pop("step"))(**line))
+
+    return run_helper(serve, is_source=True)
+
+
 def say(**line: object) -> None:
     """Sends a short line to the daemon."""
     os.write(CONTROL, json.dumps(line).encode() + b"\n")

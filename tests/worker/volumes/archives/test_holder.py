@@ -3,13 +3,21 @@
 import asyncio
 from contextlib import closing
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from common.model.volume import MovePhase, TransferStage
 from common.protocol.volume_messages import AssignedArchive
 from tests.support.volume_nodes import eventually
-from tests.worker.volumes.points.test_rewinds import COMMITTED, ORDER, Time, errors, with_points
+from tests.worker.volumes.points.test_rewinds import (
+    COMMITTED,
+    ORDER,
+    PAIR,
+    Time,
+    errors,
+    with_points,
+)
 from tests.worker.volumes.standbys.test_standbys import NAMES, move, reaches
 from worker.volumes.archives import holder
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
@@ -107,3 +115,51 @@ async def test_an_activation_during_a_rewind_waits_to_keep_the_present(tmp_path,
         store = PointStore(leader.b.volumes.standbys.directory(ARCHIVE.id))
         kept = [point.id for point in store.restorable(store.load()).points(NAMES)]
         assert (kept, leader.b.read("db")) == (["p1", "p2"], "one")
+
+
+@pytest.mark.parametrize("change", ["rename", "delete", "overwrite"])
+async def test_large_files_are_copied_after_a_failover(tmp_path, monkeypatch, change):
+    outlined, activated, run_step = asyncio.Event(), asyncio.Event(), holder._run_step
+
+    async def slowly(helper, step):
+        if step == "fill":
+            outlined.set()
+            await activated.wait()
+        return await run_step(helper, step)
+
+    monkeypatch.setattr(holder, "_run_step", slowly)
+    monkeypatch.setattr(target, "ARCHIVE_SECONDS_MAX", 0.0)
+    async with with_points(tmp_path) as leader:
+        b, c = leader.b, leader.c
+        with (video := Path(leader.a.volumes.path("db"), "video")).open("wb") as file:
+            file.seek(3_000_000)
+            file.write(b"frame" * 1_000_000)
+        video.chmod(0o4751)
+        video.with_name("link").hardlink_to(video)
+        await leader.run_sync()
+        leader.assign(COPIED, pair=None)
+        await outlined.wait()
+        assert not (await leader.activate(replace(ENDED, needs_copy=True))).error
+        b.write("db", "after")
+        video = Path(b.volumes.path("db"), "video")
+        {
+            "rename": lambda: video.rename(video.with_name("moved")),
+            "delete": lambda: (video.unlink(), video.with_name("link").unlink()),
+            "overwrite": lambda: video.write_bytes(bytes(8_000_000)),
+        }[change]()
+        activated.set()
+        if change == "overwrite":
+            assert "a large file was overwritten" in await outcome(b)
+            return
+        # The successor verifies the archive against the digest of its last point.
+        leader.write("three")
+        Time(c)
+        second = replace(leader.standby, id="s2", target_id="c", sync_id="p4")
+        second = replace(second, pair=PAIR, activation=None)
+        for node in (leader.a, c):
+            node.assign(second)
+        await eventually(lambda: c.standby("s2") and c.standby("s2").points)
+        b.assign(OFFERED)
+        c.assign(second, OFFERED)
+        assert await outcome(c) == ""
+        assert [point.id for point in c.standby("s2").points] == ["p1", "p2", "p3", "p4"]
