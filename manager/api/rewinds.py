@@ -94,11 +94,8 @@ class Rewinds:
             instant = points.chosen(state, name, selector)
             release = requests.drafted(state, draft, instant, is_undo=selector.is_undo)
             if is_dry_run and release.rewind and instant.period:
-                preview.update(
-                    self._rendered(state, instant),
-                    Changes=list(requests.effects(state, release, instant.period)),
-                    NotCovered=requests.uncovered(state, release, release.rewind),
-                )
+                changes, left = requests.preview(state, release, release.rewind, instant.period)
+                preview.update(self._rendered(state, instant), Changes=changes, NotCovered=left)
             return releases.started(state, release, self._clock.now(), self._new_id)
 
         if is_dry_run:

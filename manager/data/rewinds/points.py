@@ -2,7 +2,7 @@
 
 import math
 from bisect import bisect_right
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -57,8 +57,12 @@ class Instant(NamedTuple):
     @property
     def key(self) -> str:
         """Identifies it while its points last."""
-        ids = sorted(point.id for point in self.points.values())
-        return derived_id(self.period.id if self.period else "", *ids)
+        ids = (point.id for point in self.points.values())
+        return _key(self.period.id if self.period else "", ids)
+
+
+def _key(period_id: str, point_ids: Iterable[str]) -> str:
+    return derived_id(period_id, *sorted(point_ids))
 
 
 def periods_of(state: State, stack: str) -> list[StackPeriod]:
@@ -202,8 +206,8 @@ def _after_rewinds(state: State, stack: str, known: list[Instant]) -> Iterator[I
     by_key = {instant.key: instant for instant in known}
     for release in history_of(state, stack):
         if release.has_rewound and release.rewind and release.point:
-            ids = sorted(group.point_id for group in release.rewind.groups)
-            if target := by_key.get(derived_id(release.rewind.period_id, *ids)):
+            ids = (group.point_id for group in release.rewind.groups)
+            if target := by_key.get(_key(release.rewind.period_id, ids)):
                 yield target._replace(at=release.point.at + 2 * MARGIN_SECONDS)
 
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 from common.errors import ConflictError
 from common.model.service import Service, ServiceSpec
 from common.model.stack import Member, Release, Rewind, RewoundGroup, StackPeriod
+from common.model.task import may_run
 from common.routes.labels import protected_names
 from common.services.jobs import last_run, pending_run
 from common.services.service_volumes import node_volumes_of_service, volumes_of_service
@@ -18,6 +19,7 @@ from manager.services.stacks.history import is_same, objects_of, saved, services
 from manager.services.stacks.rewound import members_of, why_not_restorable
 from manager.store.state import State
 from manager.volumes.anonymous import shown_path
+from manager.volumes.claims import is_node_lost, name_of_node
 from manager.volumes.migrations import is_migration
 from manager.volumes.uncovered import uncovered_mounts
 
@@ -71,9 +73,31 @@ def _specs(state: State, release: Release) -> dict[str, ServiceSpec]:
     }
 
 
-def effects(state: State, release: Release, period: StackPeriod) -> Iterator[str]:
+def preview(
+    state: State, release: Release, rewind: Rewind, period: StackPeriod
+) -> tuple[list[str], list[str]]:
+    """What a drafted rewind changes, and the data that it does not cover."""
+    specs = _specs(state, release)
+    changes = [*_effects(state, period, specs), *_unreachable_tasks(state, release.stack)]
+    return changes, _uncovered(state, release.stack, rewind, specs)
+
+
+def _unreachable_tasks(state: State, stack: str) -> list[str]:
+    """A rewind cannot wait for them: their node may never return."""
+    return sorted(
+        {
+            f"service {service.spec.name} cannot be stopped on node {name_of_node(state, task.node_id)}, "
+            "which is down: if that host still runs, shut it down first"
+            for service in state.services_by_stack.of(stack)
+            for task in state.tasks_of_service(service.id)
+            if may_run(task) and is_node_lost(state, task.node_id)
+        }
+    )
+
+
+def _effects(state: State, period: StackPeriod, specs: Mapping[str, ServiceSpec]) -> Iterator[str]:
     """What happens to the services, their secrets and their migrations."""
-    services, specs = services_of(state, release.stack), _specs(state, release)
+    services = services_of(state, period.stack)
     present = {member.name: member for member in saved(state, services)}
     yield from (f"service {name} is removed" for name in sorted(present.keys() - specs.keys()))
     for member in members_of(state, period):
@@ -88,7 +112,7 @@ def effects(state: State, release: Release, period: StackPeriod) -> Iterator[str
             if kind == "secret":
                 yield f"service {name} goes back to secret {secret}"
     for service in sorted(
-        state.services_by_stack.of(release.stack), key=lambda item: item.spec.name
+        state.services_by_stack.of(period.stack), key=lambda item: item.spec.name
     ):
         name, run = service.spec.name, last_run(service)
         if pending_run(service):
@@ -122,12 +146,13 @@ def _build(member: Member) -> tuple[str, str]:
     return member.image.digest, container.labels.get(BUILT_IMAGE, "") if container else ""
 
 
-def uncovered(state: State, release: Release, rewind: Rewind) -> list[str]:
+def _uncovered(
+    state: State, stack: str, rewind: Rewind, specs: Mapping[str, ServiceSpec]
+) -> list[str]:
     """The data that stays as it is, of the present services and of those that return."""
-    specs: Mapping[str, ServiceSpec] = _specs(state, release)
     covered, found = {name for group in rewind.groups for name in group.volumes}, set[str]()
     for service in (
-        *services_of(state, release.stack),
+        *services_of(state, stack),
         *(Service(id="", spec=spec) for spec in specs.values()),
     ):
         for volume in (*volumes_of_service(service, 1), *node_volumes_of_service(service)):

@@ -247,17 +247,24 @@ def why_not_writable(state: State, stack: str, spec: ServiceSpec) -> str:
 
 def why_member_not_restorable(state: State, stack: str, member: Member) -> str:
     """Why a service of a good release cannot be restored; "" if it can."""
-    spec, holder = saved_spec(state, member), state.service_holding_name(member.name)
-    if spec is None:
+    if (spec := saved_spec(state, member)) is None:
         return f"its revision {member.revision} is no longer stored"
-    if reason := why_not_writable(state, stack, spec):
-        return reason
+    return why_not_writable(state, stack, spec) or protection_conflict(
+        state, {member.service_id: spec}
+    )
+
+
+def protection_conflict(state: State, specs: Mapping[str, ServiceSpec]) -> str:
+    """Why a protection excludes these specs of earlier services, by their ids; "" if none does."""
     if not state.protected_stacks.keys():
         return ""
     from manager.services.protection_conflicts import conflict_of_writes  # noqa: PLC0415 - only with protection
 
-    service = replace(holder, spec=spec) if holder else Service(id=member.service_id, spec=spec)
-    conflict = conflict_of_writes(state, {service.id: service})
+    services = (
+        replace(state.service_holding_name(spec.name) or Service(id=key, spec=spec), spec=spec)
+        for key, spec in specs.items()
+    )
+    conflict = conflict_of_writes(state, {service.id: service for service in services})
     return conflict.message if conflict else ""
 
 

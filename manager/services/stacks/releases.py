@@ -9,7 +9,7 @@ from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.features import PROTECTION, RELEASES, is_enabled
 from common.labels.validation import settings_in
 from common.model.service import Outcome, Service
-from common.model.stack import COPIED_LABEL, STACK_LABEL, Member, Release, Stack
+from common.model.stack import COPIED_LABEL, STACK_LABEL, Member, Release, ReleasePoint, Stack
 from common.releases.latest import pending_release
 from common.routes.labels import protected_names
 from common.services.revisions import current_revision, revision_numbered
@@ -33,6 +33,7 @@ from manager.store.changes import Change, Create, Delete, Update
 from manager.store.decision import NewId
 from manager.store.state import State
 
+_NO_POINT: Final = "it is from an older swarmctl, or has more than 1 MiB of specs"
 _KEPT_WARNING: Final = (
     "until every manager is upgraded, the swarm may forget which settings are in the files: "
     "the next deploy may keep one that they drop"
@@ -340,10 +341,11 @@ def recorded(state: State, release_id: str, changes: Sequence[Change], now: floa
             members[name] = member_of(service, current_revision(service), now)
             if _has_kept_unrecorded(state, service):
                 release = replace(release, warnings=(_KEPT_WARNING,))
-    return [
-        *filter(None, (effect(state, change) for change in changes)),
-        Update(object=replace(release, members=tuple(members.values()))),
-    ]
+    effects = [*filter(None, (effect(state, change) for change in changes))]
+    standbys = state.standbys_by_stack.of(release.stack)
+    if effects and release.point is None and any(standby.target.points for standby in standbys):
+        release = replace(release, point=ReleasePoint(requested_at=now, at=now, error=_NO_POINT))
+    return [*effects, Update(object=replace(release, members=tuple(members.values())))]
 
 
 def _has_kept_unrecorded(state: State, service: Service) -> bool:

@@ -13,7 +13,13 @@ from common.routes.labels import known_routes
 from common.services.revisions import current_revision
 from manager.orchestrator import transitions
 from manager.routes.basic_auth import reference_of
-from manager.services.stacks.history import objects_of, services_of, why_member_not_restorable
+from manager.services.stacks.history import (
+    objects_of,
+    protection_conflict,
+    saved_spec,
+    services_of,
+    why_not_writable,
+)
 from manager.store.state import State
 
 _UNDONE: Final = "undone by a rewind"
@@ -58,13 +64,17 @@ def why_not_restorable(state: State, period: StackPeriod | None) -> str:
     """Why the services of a period cannot be written; "" if they can."""
     if period is None:
         return "its services of that time are no longer known, or a release was changing them"
+    specs = {}
     for member in members_of(state, period):
-        for _, key, _ in objects_of(member.spec) if member.spec else ():
+        if (spec := saved_spec(state, member)) is None:
+            return f"service {member.name}: its revision {member.revision} is no longer stored"
+        specs[member.service_id] = spec
+        for _, key, _ in objects_of(spec):
             if key in period.networks and key not in state.networks:  # a spec has only its id
-                return f"service {member.name}: its network {period.networks[key]} has been removed"
-        if why := why_member_not_restorable(state, period.stack, member):
-            return f"service {member.name}: {why}"
-    return ""
+                return f"service {spec.name}: its network {period.networks[key]} has been removed"
+        if why := why_not_writable(state, period.stack, spec):
+            return f"service {spec.name}: {why}"
+    return protection_conflict(state, specs)
 
 
 def with_present_passwords(state: State, spec: ServiceSpec) -> ServiceSpec:

@@ -88,7 +88,7 @@ def test_the_swarm_returns_to_a_snapshot_of_this_moment(shop, phase):
 
 @each_phase
 def test_the_swarm_returns_to_a_snapshot_without_the_rewind(shop, phase):
-    """Disks are not rolled back, so the user has to deploy again after a committed rewind."""
+    """Disks are not rolled back, so the user repeats a committed rewind."""
     site, operator = shop
     site.oracle.served = lambda *_: None
     saved = snapshot(site)
@@ -97,6 +97,22 @@ def test_the_swarm_returns_to_a_snapshot_without_the_rewind(shop, phase):
     roll_back(site, saved)
     operator.settle()
     assert site.schema() == ({1} if phase in COMMITTED else {1, 2})
+    operator.command("stack rewind -y --before-release 2 shop")
+    assert (site.schema(), site.versions()["web"]) == ({1}, 1)
+
+
+def test_the_preview_names_a_task_that_cannot_be_stopped(released):
+    files = compose(1), compose(2)
+    for file in files:
+        file["services"]["agent"] = {"image": "web:1", "deploy": {"mode": "global"}}
+    site, operator = released(*files)
+    node = min(set(site.workers) - {site.standby.source_id, site.standby.target_id})
+    site.cut_power(node)
+    site.wait(40)
+    output = operator.command("stack rewind -y --before-release 2 shop")
+    assert site.schema() == {1}
+    assert "service shop_agent cannot be stopped on node" in output
+    site.bring_back(node)
 
 
 def snapshot(site):

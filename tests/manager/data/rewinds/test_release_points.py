@@ -43,3 +43,10 @@ def test_a_release_without_a_point_warns_and_continues(released, reason):
     assert reason in warning
     site.wait(max(0, began + 19 - site.now()))
     assert site.versions()["web"] == 2
+
+
+def test_a_release_that_the_client_writes_warns(released, monkeypatch):
+    _, operator = released()
+    monkeypatch.setattr("cli.swarmctl.compose.submission.SUBMISSION_BYTES_MAX", 0)
+    assert "restore point" not in operator.deploy(compose(1))[1]
+    assert "no restore point from just before release 3" in operator.deploy(compose(2))[1]
