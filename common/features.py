@@ -43,6 +43,8 @@ RELEASES: Final = "releases"
 """Managers apply whole releases, and store settings by route and volume; agents wait for published ports."""
 REWINDS: Final = "rewinds"
 """Managers store restore points and rewinds; agents keep restore points and local standbys, and rewind volumes."""
+MESH: Final = "mesh"
+"""Managers store how traffic travels, and sites; agents encrypt all traffic, relay it, and prefer nearby tasks."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),
@@ -62,6 +64,7 @@ _SINCE: Final = {
     PAIRS: (0, 5, 0),
     RELEASES: (0, 5, 0),
     REWINDS: (0, 5, 0),
+    MESH: (0, 5, 0),
 }
 """The first release with each feature. No release removes one, so this also describes releases after this one."""
 SUPPORTED: Final = tuple(_SINCE)

@@ -9,6 +9,7 @@ from manager.allocator.network_loop import NetworkLoop
 from manager.allocator.node_numbers import NodeNumberLoop
 from manager.autoscaling.measurements import Measurements
 from manager.cluster.control_loop import Loop
+from manager.cluster.traffic.loop import TrafficLoop
 from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
 from manager.data.clones.loop import CloneLoop
 from manager.data.moves.loops import ColocationLoop, EvacuationLoop, GatheringLoop, MoveLoop
@@ -51,6 +52,7 @@ def control_loops(
     return (
         NetworkLoop(),
         NodeNumberLoop(),
+        TrafficLoop(),
         AllocatorLoop(),
         ServiceLoop(seconds_since_behind, measurements.load_of, is_pulling),
         ScalingLoop(measurements),

@@ -7,6 +7,7 @@ from common.model.access import ApiListener, ApiSettings
 from common.model.container_spec import Driver
 from common.model.fields import NOT_IN_JSON, Bytes, CalendarTime, Seconds, Timestamp, called
 from common.model.meta import Stored
+from common.model.traffic import Traffic
 
 DEFAULT_TASK_HISTORY = 5
 DEFAULT_HEARTBEAT_SECONDS = 5.0
@@ -148,3 +149,9 @@ class Cluster(Stored):
     """By id, for the latest of ``removed_nodes``: their tasks outlive them."""
     rolled_back_at: Timestamp = field(default=0.0, metadata=NOT_IN_JSON)
     """When the state was last replaced by one that may lack changes. Nodes may know more about the time before."""
+    traffic: Traffic = field(default=Traffic(), metadata=NOT_IN_JSON)
+
+
+def traffic_of(cluster: Cluster | None) -> Traffic:
+    """The settings for overlay traffic."""
+    return cluster.traffic if cluster else Traffic()

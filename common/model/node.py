@@ -13,6 +13,7 @@ from common.model.network import OVERLAY
 from common.model.placement import Platform
 from common.model.resources import Resources
 from common.model.restic import ResticFacts
+from common.model.traffic import TrafficStage
 
 MESSAGE_PACED: Final = (
     "heartbeat failure on many nodes at once: the replacement of their tasks is paced; "
@@ -131,6 +132,10 @@ class OverlayReport:
     """The MTU of that path."""
     silent: tuple[str, ...] = ()
     """IDs of the probed nodes that have not answered on some transport for three seconds, but are not unreachable."""
+    stage: TrafficStage = TrafficStage.PLAIN
+    """The stage that the kernel has for all networks of this node."""
+    untested: tuple[str, ...] = ()
+    """Between the first and the last stage: the paths that are not known to work, as ``TRANSPORT/NODE_ID``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -194,6 +199,8 @@ class NodeDescription:
     """The subnets that the host has routes to, apart from swarmd's own. New networks avoid them."""
     overlapping_bridges: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
     """The subnets of its local bridge networks that overlap one of those routes."""
+    endpoints: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
+    """What it adds to ``NodeRecord.endpoints``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -251,6 +258,8 @@ class Node(Stored):
     """The ``drained_at`` of its earlier drains, likewise; written by the API."""
     check_results: Mapping[str, CheckResult] = field(default_factory=dict, metadata=NOT_IN_JSON)
     """The results of its host checks, by ``HostCheck.key``; written by the dispatcher. Needs ``pairs``."""
+    is_outgoing_only: bool = field(default=False, metadata=NOT_IN_JSON)
+    """It is behind a NAT router that forwards no connections to it; written by the leader. Needs ``mesh``."""
 
 
 def is_down(node: Node | None) -> bool:

@@ -13,6 +13,7 @@ from common.encoding.codec import tagged
 from common.model.cluster import DEFAULT_DATA_PATH_PORT
 from common.model.endpoint import EndpointMode, PortConfig
 from common.model.network import Network
+from common.model.traffic import TrafficStage
 from common.routes.labels import Route
 
 EVERYWHERE: Final = ""
@@ -42,6 +43,12 @@ class NodeRecord:
     """The transports and the ids of the networks that it cannot serve."""
     broken_paths: tuple[str, ...] = ()
     """Each as ``TRANSPORT/NODE_ID``."""
+    stage: TrafficStage = TrafficStage.PLAIN
+    """The swarm's stage. A node follows that of its own record."""
+    endpoints: tuple[str, ...] = ()
+    """Where else its WireGuard devices may be reached."""
+    is_relay: bool = False
+    """It forwards encrypted traffic between nodes that have no direct path."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

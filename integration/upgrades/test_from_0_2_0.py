@@ -45,7 +45,10 @@ LIVE_FIELDS = ("Containers", "OpenProblems", "Pending", "DeliveredAt")
 SHOP_PORT, PROBE_PORT, NOTES_PORT, API_PORT = 8080, 8081, 8082, 2376
 OLD_FEATURES = ("volumes", "rollouts", "jobs", "access", "backups", "metrics")
 OUTDATED = [f"others run {VERSION}"]
-LATER_FEATURES = "outcomes, recovery, routes, standby, requests, protection, guards, hosts, pairs, releases, rewinds"
+LATER_FEATURES = (
+    "outcomes, recovery, routes, standby, requests, protection, "
+    "guards, hosts, pairs, releases, rewinds, mesh"
+)
 BLOCKS = [f"{OUTDATED[0]}; upgrade this manager to enable the features: {LATER_FEATURES}"]
 FAST = {"update_config": {"monitor": "100ms"}, "labels": {"swarmd.drain": "0s"}}
 SERVER = {

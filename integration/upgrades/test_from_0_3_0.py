@@ -194,6 +194,7 @@ def test_an_upgrade_and_a_rollback_keep_the_data_and_the_requests() -> None:
                 "pairs",
                 "releases",
                 "rewinds",
+                "mesh",
             ]
             step("m2", TODAY, "all-upgraded")
             check_credential(cluster)

@@ -67,6 +67,7 @@ if TYPE_CHECKING:
     import manager.api.swarm
     import manager.api.swarm_restore
     import manager.api.tasks
+    import manager.api.traffic
     import manager.api.trust
     import manager.api.volumes
     import manager.api.webhook
@@ -125,6 +126,7 @@ def endpoint_table(  # noqa: PLR0915 - a statement for each group of handlers
     trust = lazily(lambda: manager.api.trust.Trust(node, wall, rng))
     stacks = lazily(lambda: manager.api.stacks.Stacks(node, clock, rng))
     clones = lazily(lambda: manager.api.clones.Clones(node, engine, clock, rng))
+    traffic = lazily(lambda: manager.api.traffic.TrafficSettings(node, clock))
     rewinds = lazily(lambda: manager.api.rewinds.Rewinds(node, clock, rng))
     submissions = lazily(lambda: manager.api.submissions.Submissions(node, engine, clock))
     stack_check = lazily(lambda: manager.api.stack_check.StackCheck(node, engine, clock))
@@ -201,6 +203,8 @@ def endpoint_table(  # noqa: PLR0915 - a statement for each group of handlers
         Endpoint("GET /swarmd/audit", audit_reader.read, ADMIN_ONLY, quiet("audit read"), LOCAL),
         # the swarm
         Endpoint("GET /swarm", swarm.inspect, ANY_ROLE, Action("swarm inspect", Kind.TOKENS), CURRENT),
+        Endpoint("GET /swarmd/traffic", traffic.inspect, ADMIN_ONLY, quiet("swarm traffic inspect"), CURRENT),
+        Endpoint("POST /swarmd/traffic", traffic.update, ADMIN_ONLY, change("swarm traffic update"), CURRENT),
         Endpoint("POST /swarm/update", swarm.update, ADMIN_ONLY, change("swarm update", details=_ROTATIONS), CURRENT),
         Endpoint("GET /swarm/unlockkey", swarm.unlock_key, ADMIN_ONLY, change("swarm unlock-key"), CURRENT),
         Endpoint("GET /swarm/snapshot", snapshots.save, ADMIN_ONLY, transfer("swarm snapshot save"), CURRENT),

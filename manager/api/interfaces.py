@@ -52,6 +52,7 @@ class InitRequest:
     subnet_size: int
     availability: Availability
     force_new_cluster: bool
+    encrypts_traffic: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -76,7 +76,7 @@ class Swarm:
 
     async def inspect(self, request: web.Request) -> web.Response:
         """``GET /swarm``."""
-        cluster = _cluster(state_of(self._node, request))
+        cluster = cluster_of(state_of(self._node, request))
         has_tokens = caller_of(request).is_admin
         return json_response(render_swarm(cluster) if has_tokens else render_cluster_info(cluster))
 
@@ -99,7 +99,7 @@ class Swarm:
     async def _enable_autolock(self, request: web.Request, requested: ClusterSpec) -> None:
         """For a forced cluster, which starts with its previous spec. An existing unlock key stays valid."""
         store = ClientStore(self._node, request)
-        cluster = _cluster(store.state)
+        cluster = cluster_of(store.state)
         spec = replace(cluster.spec, encryption_config=requested.encryption_config)
         if spec != cluster.spec:
             changed = replace(cluster, spec=spec)
@@ -163,14 +163,14 @@ class Swarm:
 
     async def unlock_key(self, request: web.Request) -> web.Response:
         """``GET /swarm/unlockkey``: "" without autolock."""
-        return json_response({"UnlockKey": _cluster(state_of(self._node, request)).unlock_key})
+        return json_response({"UnlockKey": cluster_of(state_of(self._node, request)).unlock_key})
 
     async def update(self, request: web.Request) -> web.Response:
         """``POST /swarm/update``."""
         store = ClientStore(self._node, request)
         version = integer(request, "version")
         body = await read_json(request)
-        cluster = _cluster(store.state)
+        cluster = cluster_of(store.state)
         requested = parse_cluster_spec(body, cluster.spec)
         if version != cluster.version:
             raise out_of_sequence()
@@ -217,7 +217,8 @@ def _unlock_key(cluster: Cluster, *, rotates: bool) -> str:
     return Lock.new().text if rotates or not cluster.unlock_key else cluster.unlock_key
 
 
-def _cluster(state: State) -> Cluster:
+def cluster_of(state: State) -> Cluster:
+    """Raises ``NotFoundError`` before the swarm's first entry."""
     cluster = state.cluster()
     if cluster is None:
         raise NotFoundError("swarm not found")

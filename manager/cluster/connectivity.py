@@ -14,6 +14,7 @@ from typing import Final
 from common.model.cluster import DEFAULT_DATA_PATH_PORT, Cluster
 from common.model.network import Network
 from common.model.node import OVERLAY_PEERS_MAX, Node, Role, is_down, node_name
+from common.model.traffic import TrafficStage
 from common.network.data_path import WIREGUARD_PORTS
 from common.text.plain_text import one_line
 from common.text.wording import and_more
@@ -50,24 +51,31 @@ class Impairment:
 
     def text(self, cluster: Cluster | None) -> str:
         """A sentence with the likely remedy."""
-        name = _name(self.node)
+        name = shown_name(self.node)
         if self.kind is Kind.FAULT:
             return f"the data path of node {name} has failed: {self.cause}"
-        peers = and_more(sorted(map(_name, self.peers)))
+        peers = and_more(sorted(map(shown_name, self.peers)))
         ports = ports_text(cluster, encrypted=self.is_encrypted)
         return f"node {name} cannot reach {peers} over the overlay: open {ports} between the nodes"
 
 
+def is_encrypted(node: Node, network: Network) -> bool:
+    """Whether the node sends the network's traffic through WireGuard."""
+    return network.is_encrypted or node.description.overlay.stage >= TrafficStage.SENDING
+
+
 def why_cannot_serve(nodes: Nodes, node: Node, network: Network) -> Impairment | None:
     """Why the node is to be avoided for this network; None if it is not, or nothing is known."""
-    return _fault(node, network) or proven_isolation(nodes, node, encrypted=network.is_encrypted)
+    return _fault(node, network) or proven_isolation(
+        nodes, node, encrypted=is_encrypted(node, network)
+    )
 
 
 def why_cannot_reach(nodes: Nodes, node: Node, peer: Node, network: Network) -> Impairment | None:
     """Why tasks on these two nodes cannot connect, whichever is at fault. They may be the same node."""
     if (fault := _fault(node, network) or _fault(peer, network)) or node.id == peer.id:
         return fault
-    encrypted = network.is_encrypted
+    encrypted = is_encrypted(node, network)
     first, second = sorted((node, peer), key=lambda end: (node_name(end), end.id))
     for end in (first, second):
         if found := isolation(nodes, end, encrypted=encrypted):
@@ -151,5 +159,6 @@ def _fault(node: Node, network: Network) -> Impairment | None:
     return None
 
 
-def _name(node: Node) -> str:
+def shown_name(node: Node) -> str:
+    """The name for a message. A node chooses it, so it is bounded."""
     return one_line(node_name(node)[:NAME_CHARACTERS_MAX])

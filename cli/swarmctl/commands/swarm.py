@@ -29,7 +29,9 @@ from cli.swarmctl.flags.list_flags import FORMAT
 from cli.swarmctl.flags.swarm_flags import ADDRESS_FLAGS, CERT_EXPIRY, EXTERNAL_CA, LISTEN_ADDR
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_objects, show_warnings
+from cli.swarmctl.traffic import update_traffic
 
+_ENCRYPT_HELP = "Send all overlay traffic through WireGuard, which also works behind NAT"
 _API_PORT = "/swarmd/access/port"
 _SPEC_FIELDS = {
     "autolock": ("EncryptionConfig", "AutoLockManagers"),
@@ -109,6 +111,7 @@ def _yes_or_no(text: str) -> bool:
         "Enable manager autolocking (requiring an unlock key to start a stopped manager)",
         default=None,
     ),
+    switch("--encrypt-traffic", _ENCRYPT_HELP),
     switch("--force-new-cluster", "Force create a new cluster from current state"),
 )
 def init(**flags: Any) -> None:  # noqa: ANN401 - the options
@@ -126,6 +129,8 @@ def init(**flags: Any) -> None:  # noqa: ANN401 - the options
         "ForceNewCluster": given["force_new_cluster"],
         "Spec": _with_flags({"Raft": {}}, given | {"autolock": given["autolock"] or None}),
     }
+    if given["encrypt_traffic"]:
+        body["SwarmdEncryptTraffic"] = True
     client = current_client()
     node_id = client.post("/swarm/init", body)
     _warn_about_flags(flags, _NOT_CONFIGURABLE, "swarmd's Raft snapshots are not configurable")
@@ -134,6 +139,8 @@ def init(**flags: Any) -> None:  # noqa: ANN401 - the options
     print_new_swarm(client, "initialized", node_id)
     if given["autolock"]:
         print_unlock_key(client)
+    if given["encrypt_traffic"]:  # an older daemon ignores the field, and so does a forced cluster
+        update_traffic(client, lambda _: None, encrypt=True)
 
 
 def _warn_about_kept_settings(flags: dict[str, Any]) -> None:
@@ -254,17 +261,27 @@ def inspect(format_: str | None) -> None:
         "--api-name NAME", "Add a DNS name or IP address under which clients reach that port"
     ),
     repeatable("--api-name-rm NAME", "Remove a name of the API port"),
+    option("--encrypt-traffic [true|false]", _ENCRYPT_HELP, read=boolean, implied="true"),
+    option(
+        "--prefer-nearby [true|false]",
+        "Keep tasks and requests near their data if hosts are far apart",
+        read=boolean,
+        implied="true",
+    ),
     *ROUTE_FLAGS,
 )
 def update(**given: Any) -> None:  # noqa: ANN401 - the options
     """Update the swarm."""
     client, routes = current_client(), route_settings(given)
+    traffic = {"encrypt": given["encrypt_traffic"], "prefer_nearby": given["prefer_nearby"]}
+    if has_traffic := any(value is not None for value in traffic.values()):
+        update_traffic(client, echo, **traffic)
     before = client.get("/swarm")
     api = _api_settings(given["api_port"], given["api_name"], given["api_name_rm"])
     spec = _with_flags(before["Spec"], given)
     if routes:  # first, since it is the most likely to be refused
         update_route_settings(routes, yes=given["yes"])
-    if not (api or routes) or spec != before["Spec"]:
+    if not (api or routes or has_traffic) or spec != before["Spec"]:
         client.post("/swarm/update", spec, version=str(before["Version"]["Index"]))
     if given["autolock"] and not is_locking(before) and api:
         print_unlock_key(client)  # before a request that can fail, or close this client's port

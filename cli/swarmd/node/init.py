@@ -30,6 +30,7 @@ from common.model.node import (
     NodeStatus,
     Role,
 )
+from common.model.traffic import Traffic, TrafficStage
 from common.pki.files import Credentials
 from common.pki.identity import PeerIdentity
 from common.pki.lock import Lock
@@ -94,6 +95,11 @@ def new_cluster(cluster_id: str, request: InitRequest, root: RootCa) -> Cluster:
     return Cluster(
         id=cluster_id,
         spec=request.spec,
+        traffic=Traffic(
+            encrypts=request.encrypts_traffic,
+            prefers_nearby=True,
+            stage=TrafficStage.ENCRYPTED if request.encrypts_traffic else TrafficStage.PLAIN,
+        ),
         data_path_port=request.data_path_port or DEFAULT_DATA_PATH_PORT,
         default_addr_pool=request.default_addr_pool or ("10.0.0.0/8",),
         subnet_size=request.subnet_size,
@@ -154,6 +160,11 @@ async def init(lifecycle: Lifecycle, request: InitRequest) -> str:
     if request.force_new_cluster and lifecycle.running is not None:
         return await _force_new_cluster(lifecycle, lifecycle.running.member.membership, request)
     lifecycle.refuse_in_a_swarm()
+    if request.encrypts_traffic and not lifecycle.describe().wireguard_key:
+        raise InvalidInputError(
+            "cannot encrypt all traffic: this host has no WireGuard",
+            hint="install wireguard-go, and restart swarmd",
+        )
     new_id = id_source(lifecycle.deps.rng)
     membership = await new_membership(lifecycle.deps, request, new_id(), new_id())
     root = await asyncio.to_thread(new_root_ca, lifecycle.deps.clock.now())

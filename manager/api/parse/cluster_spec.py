@@ -92,6 +92,7 @@ def parse_init_request(raw: Any) -> InitRequest:  # noqa: ANN401
         subnet_size=size,
         availability=_availability(_text(body, "Availability")),
         force_new_cluster=_boolean(body, "ForceNewCluster"),
+        encrypts_traffic=_boolean(body, "SwarmdEncryptTraffic"),
     )
 
 

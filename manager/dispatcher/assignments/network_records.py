@@ -29,6 +29,7 @@ from common.model.task import (
     may_run,
     task_name,
 )
+from common.model.traffic import TrafficStage
 from common.network.addresses import ip_address
 from common.network.data_path import Transport
 from common.protocol.network_records import (
@@ -73,6 +74,8 @@ LONG_PORTS_LENGTH_MIN: Final = 64
 LONG_PORTS_MAX: Final = 16
 """How many long lists of ports are cached."""
 _NOTHING: Mapping[str, Record] = MappingProxyType({})
+_Probing = tuple[int, tuple[str, ...], TrafficStage]
+_NO_PROBING: Final = 0, (), TrafficStage.PLAIN
 
 
 Before = Mapping[str, Record | None]
@@ -114,8 +117,8 @@ class RecordTable:
         self._features: Collection[str] = ()
         self._users: dict[Transport, set[str]] = {transport: set() for transport in Transport}
         """The networks that use each transport."""
-        self._probing: tuple[int, tuple[str, ...]] = (0, ())
-        """The port and the transports in the records of nodes."""
+        self._probing: _Probing = _NO_PROBING
+        """The port, the transports and the stage in the records of nodes."""
         self._see_everything()
         self._touched = {}
 
@@ -297,10 +300,13 @@ class RecordTable:
 
     def _see_probing(self, *, is_new: bool = False) -> None:
         """The first and the last network of a transport change the records of all nodes."""
-        before, self._probing = self._probing, (0, ())
+        before, self._probing = self._probing, _NO_PROBING
         if HOSTS in self._features and (cluster := self._state.cluster()):
             used = tuple(transport.value for transport, users in self._users.items() if users)
-            self._probing = cluster.data_path_port, used
+            if stage := cluster.traffic.stage:
+                plain = () if stage is TrafficStage.ENCRYPTED else (Transport.VXLAN.value,)
+                used = (*plain, Transport.WIREGUARD.value)
+            self._probing = cluster.data_path_port, used, stage
         if is_new or before != self._probing:
             for node in self._state.nodes.values():
                 self._see_node(node.id)
@@ -457,7 +463,9 @@ def _features_of(state: State) -> Collection[str]:
     return cluster.features if cluster else ()
 
 
-def _of_node(node: Node | None, probe_port: int, transports: Iterable[str]) -> Iterator[NodeRecord]:
+def _of_node(
+    node: Node | None, probe_port: int, transports: Iterable[str], stage: TrafficStage
+) -> Iterator[NodeRecord]:
     if node is None or not node.number:
         return
     address = _underlay_address(node.description.data_path_address or node.status.addr)
@@ -474,6 +482,7 @@ def _of_node(node: Node | None, probe_port: int, transports: Iterable[str]) -> I
             other_addresses=tuple(one for one in source_addresses(node) if one != address),
             probe_port=probe_port,
             probed_transports=tuple(name for name in transports if key or name == Transport.VXLAN),
+            stage=stage,
         )
 
 

@@ -1,0 +1,1 @@
+"""Switches the encryption of all overlay traffic on and off."""

@@ -1,0 +1,115 @@
+"""Takes all nodes through the stages of ``TrafficStage``, one at a time. Pure.
+
+A switch is taken back only while no node sends in the new way. So encrypted traffic never becomes plain by a failure.
+"""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final
+
+from common.errors import ConflictError
+from common.features import MESH, supports
+from common.model.cluster import Cluster
+from common.model.node import Node, is_down, node_name
+from common.model.traffic import Traffic, TrafficStage
+from common.network.data_path import Transport
+from common.text.wording import and_more
+from manager.cluster.connectivity import ports_text, shown_name
+from manager.store.changes import Update
+from manager.store.decision import Decision
+from manager.store.state import State
+
+STAGE_SECONDS: Final = 40.0
+"""How long a stage waits for the nodes, plus ``NODE_SECONDS`` for each: every node tests every other."""
+NODE_SECONDS: Final = 0.1
+REASONS_MAX: Final = 3
+
+
+def why_cannot_encrypt(node: Node) -> str:
+    """What the node lacks, and the remedy; "" if nothing."""
+    if not supports(node, MESH):
+        return f"the swarmd of node {shown_name(node)} is too old: upgrade it"
+    if not node.description.wireguard_key:
+        return f"node {shown_name(node)} has no WireGuard: install wireguard-go there, and restart swarmd"
+    return ""
+
+
+def requested(state: State, traffic: Traffic, now: float, *, encrypts: bool) -> Traffic:
+    """Begins a switch, or turns one round.
+
+    Raises:
+        ConflictError: it would cut a node off.
+    """
+    if encrypts == traffic.encrypts:
+        return replace(traffic, error="")
+    after = replace(traffic, encrypts=encrypts, changed_at=now, error="")
+    refusals = (_refusal(node, encrypts=encrypts) for node in _by_name(state))
+    if _can_be_taken_back(after) and (reasons := [*filter(None, refusals)]):
+        raise ConflictError(_failure(after, reasons))
+    return after
+
+
+def _refusal(node: Node, *, encrypts: bool) -> str:
+    name = shown_name(node)
+    if not encrypts:
+        return (
+            f"node {name} is behind NAT, and needs it: remove that node first"
+            * node.is_outgoing_only
+        )
+    if is_down(node):
+        return f"node {name} is down, and cannot be tested: start it, or remove it with `swarmctl node rm`"
+    return why_cannot_encrypt(node)
+
+
+def _by_name(state: State) -> list[Node]:
+    return sorted(state.nodes.values(), key=node_name)
+
+
+def _can_be_taken_back(traffic: Traffic) -> bool:
+    return traffic.encrypts == (traffic.stage < TrafficStage.SENDING)
+
+
+def _failure(traffic: Traffic, reasons: list[str]) -> str:
+    more = [f"and {len(reasons) - REASONS_MAX} more"] * (len(reasons) > REASONS_MAX)
+    what = "encrypt all traffic" if traffic.encrypts else "turn off the encryption of traffic"
+    return f"cannot {what}: {'; '.join(reasons[:REASONS_MAX] + more)}"
+
+
+def awaited(state: State, cluster: Cluster) -> Iterator[str]:
+    """Yields what the present stage waits for. A node that is down may still send, so encryption waits for it."""
+    traffic = cluster.traffic
+    transport = Transport.WIREGUARD if traffic.encrypts else Transport.VXLAN
+    nodes = {node.id: node for node in _by_name(state) if traffic.encrypts or not is_down(node)}
+    for node in nodes.values():
+        report, name = node.description.overlay, shown_name(node)
+        paths = (path.partition("/") for path in report.untested if _can_be_taken_back(traffic))
+        if why := why_cannot_encrypt(node):
+            yield from [why] * traffic.encrypts
+        elif report.stage is not traffic.stage:
+            advice = "it is down" if is_down(node) else "see `swarmctl network verify`"
+            yield f"node {name} has not confirmed the change: {advice}"
+        elif peers := {key for kind, _, key in paths if kind == transport and key in nodes}:
+            names = and_more(sorted(shown_name(nodes[key]) for key in peers))
+            ports = ports_text(cluster, encrypted=traffic.encrypts)
+            yield f"node {name} does not reach {names}: open {ports} between the nodes"
+
+
+def deadline(state: State, traffic: Traffic) -> float:
+    """When the present stage stops waiting."""
+    return traffic.changed_at + STAGE_SECONDS + NODE_SECONDS * len(state.nodes)
+
+
+def advance(state: State, cluster: Cluster, now: float) -> Decision:
+    """The next step of a switch. Once it cannot be taken back, no node can keep it from ending."""
+    traffic, reasons = cluster.traffic, list(awaited(state, cluster))
+    if reasons and now < deadline(state, traffic):
+        return Decision(look_again_at=deadline(state, traffic))
+    if reasons and _can_be_taken_back(traffic):
+        after = replace(traffic, encrypts=not traffic.encrypts, error=_failure(traffic, reasons))
+    else:
+        after = replace(
+            traffic, stage=TrafficStage(traffic.stage + (1 if traffic.encrypts else -1))
+        )
+    return Decision(
+        changes=(Update(object=replace(cluster, traffic=replace(after, changed_at=now))),)
+    )
