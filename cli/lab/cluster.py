@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from typing import Any, Generic, TypeVar
 
-from cli.lab.conditions import Conditions
+from cli.lab.conditions import HOME, Conditions
 from cli.lab.host import Host, kill_programs
 from cli.lab.leftovers import remove_trace_instances
 from cli.lab.links import Switch
@@ -108,11 +108,17 @@ class Cluster(Generic[H]):
     # ---------------------------------------------------------------------------- swarm
 
     def form(
-        self, managers: Sequence[str], workers: Sequence[str] = (), spec: object = None
+        self,
+        managers: Sequence[str],
+        workers: Sequence[str] = (),
+        spec: object = None,
+        *,
+        encrypts_traffic: bool = False,
     ) -> None:
         """Initializes a swarm on the first manager, joins the others, and waits until all are Ready."""
         first = self.hosts[managers[0]]
-        first.engine.post("/swarm/init", {**_addresses(first), "Spec": spec or {}})
+        encryption = {"SwarmdEncryptTraffic": True} if encrypts_traffic else {}
+        first.engine.post("/swarm/init", {**_addresses(first), "Spec": spec or {}, **encryption})
         tokens = first.engine.get("/swarm")["JoinTokens"]
         joins = [lambda: self._join_in_turn(managers[1:], tokens["Manager"], first)]
         joins += [lambda name=name: self.join(name, tokens["Worker"], first) for name in workers]
@@ -250,4 +256,6 @@ class Cluster(Generic[H]):
 
 
 def _addresses(host: Host) -> dict[str, str]:
-    return {"ListenAddr": f"0.0.0.0:{SWARM_PORT}", "AdvertiseAddr": host.address}
+    # A home router forwards no port, so its address is of no use to other nodes.
+    advertised = "" if host.conditions.nat == HOME else host.address
+    return {"ListenAddr": f"0.0.0.0:{SWARM_PORT}", "AdvertiseAddr": advertised}

@@ -214,9 +214,10 @@ class Host:
             run("ip", "-n", self.name, "link", "set", "lo", "up")
             self._link.plug(self.name)
         self.apply_conditions(Conditions())
-        if self.conditions.nat != NO_NAT:
+        history = self.data_root / "swarm/addresses"
+        if self.conditions.nat != NO_NAT and history.exists() and b"eth0" in history.read_bytes():
             # A host behind NAT never had its public address. With this record, swarmd would report it as lost.
-            (self.data_root / "swarm/addresses").unlink(missing_ok=True)
+            history.unlink()
 
     def check_conditions(self, conditions: Conditions) -> None:
         """Raises ``SwarmdError`` if the host cannot have this clock, memory or disk rate."""

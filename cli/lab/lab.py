@@ -154,7 +154,12 @@ class Lab(Cluster[Host]):
         self.start()
         tell("all hosts are up: importing images, initializing the swarm")
         acts: list[Callable[[], object]] = [
-            lambda: self.form(self.plan.manager_names, self.plan.worker_names, spec),
+            lambda: self.form(
+                self.plan.manager_names,
+                self.plan.worker_names,
+                spec,
+                encrypts_traffic=self.plan.encrypts_traffic,
+            ),
             lambda: images.import_all([host.engine for host in self.hosts.values()], files),
         ]
         self._in_parallel(acts)

@@ -59,6 +59,8 @@ class Plan:
     """The size of each host's own disk; without one, hosts use the machine's."""
     conditions: Mapping[str, Conditions] = field(default_factory=dict)
     """By hostname."""
+    encrypts_traffic: bool = False
+    """Whether the swarm is initialized with ``--encrypt-traffic``."""
     is_complete: bool = False
     """Whether ``lab up`` has completed."""
 

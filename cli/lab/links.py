@@ -32,6 +32,10 @@ add chain ip router inbound { type nat hook prerouting priority -100; }
 add chain ip router own_ports { type filter hook input priority 0; }
 add rule ip router own_ports meta l4proto != icmp drop
 """
+_HOME_LAN = "192.168.0"
+"""All homes have the same private addresses, as with routers of one make."""
+_HOME_UDP_SECONDS = 30
+_UDP_TIMEOUT = "/proc/sys/net/netfilter/nf_conntrack_udp_timeout"
 _NO_CHECKSUM_OFFLOAD = """
 import array, fcntl, socket, struct
 request, handle = array.array("I", (0x17, 0)), socket.socket()
@@ -247,7 +251,7 @@ class Port:
         self.client, self.address = switch.namespace, address
         self._name, self._prefix_length = name, prefix_length
         self._switch = switch
-        self._router = f"{switch.namespace}-{name}@router"  # no lab's name has an @
+        self.router = f"{switch.namespace}-{name}@router"  # no lab's name has an @
         self.conditions = Conditions()
 
     @property
@@ -259,7 +263,7 @@ class Port:
         """Connects a namespace to the bridge; with NAT through a router, which takes the host's address."""
         if self.conditions.nat != NO_NAT:
             self._make_router(namespace)
-            namespace = self._router
+            namespace = self.router
         lines = [
             f"link add eth0 address {mac_of(self.address)} type veth peer name {self._name} netns {self.client}",
             f"addr add {self.address}/{self._prefix_length} dev eth0",
@@ -271,29 +275,38 @@ class Port:
             self._switch.apply_conditions([self._name])
 
     def _make_router(self, host: str) -> None:
-        lan = f"192.168.{self.address.rpartition('.')[2]}"
-        run("ip", "netns", "add", self._router)
+        is_home = self.conditions.nat == HOME
+        lan = _HOME_LAN if is_home else f"192.168.{self.address.rpartition('.')[2]}"
+        run("ip", "netns", "add", self.router)
         # Not eth0: a node follows a new address of its interface, and would advertise the private one.
-        ip(self._router, [f"link add lan0 type veth peer name lan0 netns {host}"])
-        for number, namespace in enumerate((self._router, host), 1):
+        ip(self.router, [f"link add lan0 type veth peer name lan0 netns {host}"])
+        for number, namespace in enumerate((self.router, host), 1):
             ip(namespace, [f"addr add {lan}.{number}/24 dev lan0", "link set lan0 up"])
         ip(host, [f"route add default via {lan}.1"])
         run(*inside(host), sys.executable, "-ISc", _NO_CHECKSUM_OFFLOAD)
-        run(*inside(self._router), "tee", "/proc/sys/net/ipv4/ip_forward", text="1")
+        run(*inside(self.router), "tee", "/proc/sys/net/ipv4/ip_forward", text="1")
         rules = (
             ["outbound oifname eth0 masquerade random"]
-            if self.conditions.nat == HOME
+            if is_home
             else ["outbound oifname eth0 masquerade", f"inbound iifname eth0 dnat to {lan}.2"]
         )
         text = _NAT + "".join(f"add rule ip router {rule}\n" for rule in rules)
-        run(*inside(self._router), "nft", "-f", "-", text=text)
+        run(*inside(self.router), "nft", "-f", "-", text=text)
+        if is_home:
+            run(
+                *inside(self.router),
+                "tee",
+                _UDP_TIMEOUT,
+                f"{_UDP_TIMEOUT}_stream",
+                text=str(_HOME_UDP_SECONDS),
+            )
 
     def unplug(self) -> None:
         """Removes the link, and the router."""
         run("ip", "-n", self.client, "link", "del", "dev", self._name, check=False)
-        if Path("/run/netns", self._router).exists():
-            ip(self._router, ["link del lan0"], check=False)
-            run("ip", "netns", "del", self._router)
+        if Path("/run/netns", self.router).exists():
+            ip(self.router, ["link del lan0"], check=False)
+            run("ip", "netns", "del", self.router)
 
     def erase(self) -> None:
         """Does nothing: the port is removed with the host's namespace."""

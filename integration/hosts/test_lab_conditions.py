@@ -5,17 +5,18 @@ import select
 import socket
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from pathlib import Path
 
 import pytest
 
 from cli.lab import images, processes
+from integration.support import home_routers
+from integration.support.capture import capture
 from integration.support.cluster import Cluster, lab
+from integration.support.encrypted_hosts import in_namespace
 from integration.support.host import Host, wait_for
 from integration.support.links import namespaces
-from worker.kernel.syscalls import CLONE_NEWNET, setns
 
 NAME = f"conditions{os.getpid()}"
 PORT, MIB = 9000, 1024**2
@@ -34,13 +35,7 @@ def cluster() -> Iterator[Cluster]:
 
 
 def udp(host: Host, peer: Host) -> socket.socket:
-    def create() -> socket.socket:
-        with host.namespace.open() as namespace:
-            setns(namespace.fileno(), CLONE_NEWNET)
-        return socket.socket(type=socket.SOCK_DGRAM)
-
-    with ThreadPoolExecutor(1) as thread:
-        end = thread.submit(create).result()
+    end = in_namespace(host.namespace, socket.AF_INET, socket.SOCK_DGRAM)
     end.bind(("", PORT))
     end.connect((peer.address, PORT))
     return end
@@ -82,6 +77,36 @@ def test_network_conditions_outlast_a_power_cut_and_combine_with_partitions(
     assert is_dropped(m1, w1)
     cluster.change("w1", delay_seconds=0, path_mtu=0, drops_fragments=False, nat="none")
     assert arrives(m1, w1, 4000)
+
+
+def test_a_home_router_changes_its_address_and_a_capture_sees_what_it_sends(
+    cluster: Cluster,
+) -> None:
+    m1, w1 = cluster.hosts.values()
+    cluster.change("w1", delay_seconds=0.03, nat="home")
+    with (
+        capture(cluster.switch, ["request", "response", "never sent"]) as seen,
+        in_namespace(m1.namespace, socket.AF_INET, socket.SOCK_DGRAM) as server,
+        udp(w1, m1) as client,
+    ):
+        server.bind(("", PORT))
+        server.settimeout(10)
+        client.settimeout(10)
+
+        def observed_source() -> tuple[str, int]:
+            client.send(b"request")
+            source: tuple[str, int] = server.recvfrom(100)[1]
+            server.sendto(b"response", source)
+            assert client.recv(100) == b"response"
+            return source
+
+        assert observed_source()[0] == w1.address
+        home_routers.preserve_ports(cluster.switch, "w1")
+        address = home_routers.change_public_address(cluster.switch, "w1")
+        assert address != w1.address
+        assert observed_source() == (address, PORT)
+    assert seen.found == {("w1", "request"): 2, ("m1", "response"): 2}
+    assert not seen.missed_frames
 
 
 def test_a_host_has_its_own_clock_memory_and_disk_rate(cluster: Cluster) -> None:

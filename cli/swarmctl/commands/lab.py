@@ -36,6 +36,7 @@ _COLUMNS = {
 
 
 _NAME = option("--name NAME", "Name of the lab", default=DEFAULT_NAME)
+_NAT = option("--nat", "Router in front of the host", choices=(NO_NAT, ONE_TO_ONE, HOME))
 _HOSTS = argument("hosts", "HOST...")
 
 
@@ -127,6 +128,8 @@ def _records() -> Records:
         "--disk-rate 200MB",
     ),
     *_CONDITIONS,
+    _NAT._replace(help="Router in front of each worker"),
+    switch("--encrypt-traffic", "Send all overlay traffic through WireGuard"),
     option(
         "-l --log-level",
         "Logging level of each swarmd",
@@ -145,6 +148,7 @@ def up(  # noqa: PLR0913 - one for each flag
     *,
     quiet: bool,
     rented: bool,
+    encrypt_traffic: bool,
     **flags: object,
 ) -> None:
     """Create a lab, and wait until all its nodes are ready."""
@@ -162,9 +166,13 @@ def up(  # noqa: PLR0913 - one for each flag
         network="",
         log_level=log_level,
         disk_bytes=RENTED_DISK_BYTES if rented and disk is None else disk,
+        encrypts_traffic=encrypt_traffic,
     )
     conditions = _with_flags(RENTED if rented else Conditions(), flags)
-    wanted = replace(wanted, conditions=dict.fromkeys(wanted.hosts, conditions))
+    of_managers = dict.fromkeys(wanted.manager_names, replace(conditions, nat=NO_NAT))
+    wanted = replace(
+        wanted, conditions=of_managers | dict.fromkeys(wanted.worker_names, conditions)
+    )
     labs.up(_records(), wanted, tell, {"Dispatcher": {"HeartbeatPeriod": period}})
     count = managers + workers
     tell(f"lab {name} is up: {count} {'node is' if count == 1 else 'nodes are'} Ready")
@@ -297,7 +305,7 @@ def load(name: str, file: Path, hosts: tuple[str, ...]) -> None:
     _HOSTS,
     _NAME,
     *_CONDITIONS,
-    option("--nat", "Router in front of the host", choices=(NO_NAT, ONE_TO_ONE, HOME)),
+    _NAT,
     switch("--reset", "Remove all conditions that are not given"),
 )
 def set_(name: str, hosts: tuple[str, ...], *, reset: bool, **flags: object) -> None:
