@@ -13,6 +13,7 @@ from integration.real_hosts import (
     cluster,
     containers,
     debian13,
+    encrypted_traffic,
     firewalls,
     lifecycle,
     observing,
@@ -32,7 +33,7 @@ CASES: dict[str, Case] = {
         containers.traefik, containers.apparmor, routes.routes, routes.scaling, standby.standby,
         observing.observing, lifecycle.uninstall, lifecycle.quickstart, self_test.self_test,
         cluster.cluster_create, cluster.cluster_upgrade, cluster.cluster_reboot, debian13.debian13_install,
-        debian13.debian13_upgrade, small_hosts.small_hosts, arm64.arm64,
+        debian13.debian13_upgrade, small_hosts.small_hosts, encrypted_traffic.encrypted_traffic, arm64.arm64,
     )
 }  # fmt: skip
 

@@ -69,7 +69,10 @@ class Release:
 
 DEBIAN_12 = Release(
     "debian", SUITE, "3.11", KERNEL,
-    ("busybox-static", "docker.io", "firewalld", "haproxy", "iptables", "python3-venv", "tcpdump", "ufw"),
+    (
+        "busybox-static", "docker.io", "firewalld", "haproxy", "iperf3", "iptables", "python3-venv", "tcpdump", "ufw",
+        "wireguard-tools",
+    ),
 )  # fmt: skip
 DEBIAN_13 = Release(
     "debian13", "trixie", "3.13", f"{KERNEL}/trixie-backports",

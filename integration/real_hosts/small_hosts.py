@@ -1,5 +1,6 @@
 """Case: the lab's rented hosts on cgroup v2, with the kernel's WireGuard."""
 
+from integration.real_hosts.machine import Machine
 from integration.real_hosts.machines import Machines
 
 LAB = "swarmctl lab exec m1 swarmctl"
@@ -9,11 +10,17 @@ HOLD = "(dd if=/dev/zero bs={}M count=1; kill 1) | sleep 9999"
 DATABASE = "ps -eo pid,rss,comm | awk '$2 > 150000 && $3 ~ /^(dd|sh)$/ { print $1 }' | grep ."
 
 
-def small_hosts(machines: Machines) -> str:
-    """In a rented lab, both transports find the narrow path, and many small processes are killed before a database."""
+def lab_machine(machines: Machines) -> Machine:
+    """A machine on which ``swarmctl lab`` works."""
     host = machines.fresh()
     host.run("tar -xf /mnt/installed.tar -C /")
     host.run("dpkg -x /srv/packages/busybox-static*.deb /root/bb && cp /root/bb/bin/busybox /bin")
+    return host
+
+
+def small_hosts(machines: Machines) -> str:
+    """In a rented lab, both transports find the narrow path, and many small processes are killed before a database."""
+    host = lab_machine(machines)
     host.run(
         "swarmctl lab up --rented --drop-fragments --memory 500m --disk 1g --managers 1 --workers 1"
     )
