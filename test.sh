@@ -22,7 +22,7 @@ usage: ./test.sh                                  lint, the unit tests with a sa
        ./test.sh chaos [--rounds N] [--seed S] [--only PART]
                                                   long runs: random faults, simulations, time bounds, the real
                                                   installation, and upgrades from 0.1.0 (integration/README.md)
-       ./test.sh apps [STEP…] [--rounds N] [--rented] [--wrong-clocks] [--keep]
+       ./test.sh apps [STEP…] [--rounds N] [--rented] [--homes] [--wrong-clocks] [--keep]
                                                   WordPress and Gitea under writes: releases, backups, lost hosts, the recipes
        ./test.sh vm [--list] [NAME…]              Debian virtual machines: install, reboot, power cut, other firewalls, AppArmor, arm64
 

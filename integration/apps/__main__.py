@@ -8,15 +8,16 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from itertools import groupby
 from pathlib import Path
 
 from integration.apps import images
+from integration.apps.homes import searched_links
 from integration.apps.progress import say
 from integration.apps.report import table
 from integration.apps.steps import STEPS, deploy
-from integration.apps.swarm import Swarm
+from integration.apps.swarm import HOMES, HOSTS, Swarm
 from integration.apps.trial import Trial
 
 
@@ -29,7 +30,8 @@ def main() -> int:
     trials: list[Trial] = []
     try:
         in_order = (name for name in STEPS if name in chosen)
-        for hosts, steps in groupby(in_order, lambda name: STEPS[name].hosts):
+        for managers, steps in groupby(in_order, lambda name: STEPS[name].hosts):
+            hosts = managers + HOMES if options.homes and managers == HOSTS else managers
             (logs := directory / "-".join(hosts)).mkdir()
             trials.append(
                 Trial(Swarm(f"apps{os.getpid()}-{len(hosts)}", logs, hosts), options.rounds)
@@ -59,6 +61,9 @@ def _options() -> argparse.Namespace:
     )
     parser.add_argument("--rounds", type=int, default=1, help="how often each host is lost (1)")
     parser.add_argument("--rented", action="store_true", help="use the preset of lab up --rented")
+    parser.add_argument(
+        "--homes", action="store_true", help="add two workers behind NAT, and encrypt all traffic"
+    )
     parser.add_argument("--wrong-clocks", action="store_true", help="set the clocks minutes apart")
     parser.add_argument("--keep", action="store_true", help="keep the lab and the logs")
     options = parser.parse_args()
@@ -87,9 +92,10 @@ def _run(trial: Trial, steps: Sequence[str]) -> None:
         for application in trial.applications:
             writers.enter_context(application.writing())
         trial.wait_for_writes(time.monotonic())
-        for name in steps:
-            say(name)
-            STEPS[name].run(trial)
+        with searched_links(trial) if trial.swarm.has_homes else nullcontext():
+            for name in steps:
+                say(name)
+                STEPS[name].run(trial)
     say("reading all writes back")
     trial.read_everything()
 

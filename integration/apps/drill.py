@@ -4,7 +4,6 @@ import json
 
 from integration.apps.application import Application
 from integration.apps.progress import say
-from integration.apps.swarm import HOSTS
 from integration.apps.trial import Trial
 
 
@@ -15,7 +14,7 @@ def drill(trial: Trial) -> None:
     say(f"\n{trial.swarm.admin.ctl('node', 'drill')}")
     if _tasks(trial) != before:
         trial.fail("drill: it has changed the tasks")
-    for host in HOSTS:
+    for host in trial.swarm.host_names:
         for difference in Forecast(trial, host).misjudged():
             trial.fail(f"drill of {host}: {difference}")
 

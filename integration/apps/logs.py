@@ -5,7 +5,6 @@ import re
 
 from integration.apps import recipes
 from integration.apps.progress import say, until
-from integration.apps.swarm import HOSTS
 from integration.apps.trial import SETTLE_SECONDS_MAX, Trial
 
 HEADING = "Ship logs to a collector"
@@ -43,7 +42,7 @@ def ship_logs(trial: Trial) -> None:
                 "exec", "sink_collector.1", "grep", "sink_printer", "/received", check=False
             )
             messages = (one.split(" ", 1) for one in received.splitlines())
-            return set(HOSTS) == {
+            return set(swarm.host_names) == {
                 host
                 for host, message in messages
                 if (entry := json.loads(message))["log"] == f"{line}\n"

@@ -9,7 +9,6 @@ from integration.apps.judge import PowerCut
 from integration.apps.outside import WRITE_SECONDS_MAX
 from integration.apps.progress import say
 from integration.apps.report import LEADER_SECONDS
-from integration.apps.swarm import HOSTS
 from integration.apps.trial import Trial
 
 
@@ -19,7 +18,7 @@ def lose_hosts(trial: Trial) -> None:
     swarm.outside.write_seconds = WRITE_SECONDS_MAX
     failovers = Counter(dict.fromkeys(trial.applications, 0))
     for number in range(1, trial.rounds + 1):
-        remaining = list(HOSTS)
+        remaining = list(swarm.host_names)
         while remaining:
             fewest = [one for one in failovers if failovers[one] == min(failovers.values())]
             suitable = [

@@ -7,6 +7,7 @@ from pathlib import Path
 from common.engine_client.client import Client
 from common.services.generated_secrets import SPEC_FIELD
 from integration.apps.progress import WAIT_SECONDS_MAX, say
+from integration.apps.swarm import Swarm
 from integration.apps.trial import Trial
 from integration.support.links import run
 
@@ -18,10 +19,14 @@ WRITTEN_BY_GITEA = b"\nPASSWD = "
 """Gitea's image copies its variables to app.ini, on a volume."""
 
 
+def generated_secrets(swarm: Swarm) -> dict[str, str]:
+    specs = (secret["Spec"] for secret in swarm.get("/secrets"))
+    return {spec["Name"]: swarm.reveal(spec["Name"]) for spec in specs if SPEC_FIELD in spec}
+
+
 def search(trial: Trial) -> None:
     swarm = trial.swarm
-    names = (one["Spec"]["Name"] for one in swarm.get("/secrets") if SPEC_FIELD in one["Spec"])
-    values = {name: swarm.reveal(name).encode() for name in names}
+    values = {name: value.encode() for name, value in generated_secrets(swarm).items()}
 
     responses = [*_manager_responses(trial), *_node_responses(trial)]
     for path, body in responses:

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from contextlib import nullcontext
 from typing import NamedTuple
 
 from integration.apps import images
@@ -9,6 +10,7 @@ from integration.apps.application import Application
 from integration.apps.backups import backup, dump
 from integration.apps.config_files import change_config
 from integration.apps.drill import drill
+from integration.apps.homes import placed_at_home
 from integration.apps.logs import ship_logs
 from integration.apps.lost_hosts import lose_hosts
 from integration.apps.passwords import change_password
@@ -25,7 +27,8 @@ def deploy(trial: Trial) -> None:
     trial.each(lambda one: one.check_out())
     if len(trial.swarm.host_names) == 1:  # as the examples' READMEs say
         trial.each(lambda application: application.edit("compose.yaml", ", protect: true", ""))
-    trial.each(lambda one: one.deploy())
+    with placed_at_home(trial) if trial.swarm.has_homes else nullcontext():
+        trial.each(lambda one: one.deploy())
     for one in trial.applications:
         one.connect()
         one.grant("--allow-add", "exec")
@@ -66,7 +69,7 @@ def drain(trial: Trial) -> None:
     """Of the host that has data of the most applications."""
     swarm = trial.swarm
     hosts = [host for one in trial.applications for host in swarm.data_hosts(one.stack)]
-    host, began = max(HOSTS, key=hosts.count), time.monotonic()
+    host, began = max(swarm.host_names, key=hosts.count), time.monotonic()
     moved = {one: "moved" for one in trial.applications if host in swarm.data_hosts(one.stack)}
     with trial.without_failed_requests("drain"):
         swarm.admin.ctl("node", "drain", host)

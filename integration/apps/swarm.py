@@ -1,4 +1,4 @@
-"""A lab of managers with disks of their own, and its administrator."""
+"""A lab of hosts with disks of their own, and its administrator."""
 
 import functools
 import shutil
@@ -16,6 +16,8 @@ from integration.apps.user import User
 from integration.support.host import REPOSITORY
 
 HOSTS = ("m1", "m2", "m3")
+HOMES = ("w1", "w2")
+"""The workers of ``--homes``."""
 WRONG_CLOCKS = {"m1": "+2m", "m3": "-3m"}
 """The first leader is fast."""
 _LOGGED_NEWLINE = r"\n"
@@ -26,6 +28,8 @@ class Swarm:
 
     def __init__(self, name: str, directory: Path, host_names: tuple[str, ...]) -> None:
         self.name, self.directory, self.host_names = name, directory, host_names
+        self.managers = [host for host in host_names if host not in HOMES]
+        self.has_homes = len(self.managers) < len(host_names)
         self.admin = User(directory, REPOSITORY, name, directory / "admin.tar")
         self._root = User(directory, directory)
         self._off: set[str] = set()
@@ -33,14 +37,17 @@ class Swarm:
     @contextmanager
     def running(self, *, keep: bool, rented: bool, wrong_clocks: bool) -> Iterator[None]:
         flags = [*(["--rented"] if rented else []), *(["--clock", "0"] if wrong_clocks else [])]
-        managers = str(len(self.host_names))
-        self.lab("up", "--managers", managers, "--workers", "0", "--disk", "8g", *flags)
+        if self.has_homes:
+            flags += ["--nat", "home", "--delay", "30ms", "--encrypt-traffic"]
+        managers, workers = len(self.managers), len(self.host_names) - len(self.managers)
+        self.lab("up", f"--managers={managers}", f"--workers={workers}", "--disk", "8g", *flags)
         try:
             for host, offset in WRONG_CLOCKS.items() if wrong_clocks else ():
                 if host in self.host_names:
                     self.lab("set", host, "--clock", offset)
             records = Records()
-            self.hosts = Lab(records.read(self.name), records).hosts
+            lab = Lab(records.read(self.name), records)
+            self.hosts, self.switch = lab.hosts, lab.switch
             self._admit_administrator()
             yield
         finally:
@@ -65,7 +72,7 @@ class Swarm:
         """Names in .test get certificates of the local CA, so nothing contacts a public server."""
         ca = self.directory / "ca.pem"
         ca.write_text(self.admin.ctl("route", "ca"))
-        return Outside(self.name, [node["Status"]["Addr"] for node in self.get("/nodes")], ca)
+        return Outside(self.name, [self.hosts[name].address for name in self.managers], ca)
 
     def tracebacks(self) -> set[str]:
         """The last line of each traceback that a daemon has logged, once the lab has ended."""
@@ -105,7 +112,9 @@ class Swarm:
 
     def leader(self) -> str:
         leaders = [
-            name for name, node in self.nodes().items() if node["ManagerStatus"].get("Leader")
+            name
+            for name, node in self.nodes().items()
+            if node.get("ManagerStatus", {}).get("Leader")
         ]
         return leaders[0]
 
