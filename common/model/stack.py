@@ -115,6 +115,8 @@ class StackPeriod(Stored):
     migrations: Mapping[str, JobStatus] = field(default_factory=dict)
     networks: Mapping[str, str] = field(default_factory=dict)
     """The names of the members' networks, by id."""
+    point_ids: tuple[str, ...] = ()
+    """Of its last ``ReleasePoint``. They outlast the history, which ``stack rm`` deletes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -92,6 +92,8 @@ def written_until(standby: Standby, point: RestorePoint) -> float:
 
 def fits(standby: Standby, point: RestorePoint, period: StackPeriod) -> bool:
     """Whether the volumes had the point's data at some time of the period."""
+    if point.id in period.point_ids:
+        return True
     is_in_time = point.read_at + MARGIN_SECONDS <= (period.ended_at or math.inf)
     return is_in_time and period.began_at <= written_until(standby, point)
 

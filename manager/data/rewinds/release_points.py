@@ -32,7 +32,10 @@ def take(state: State, release: Release, seconds: float, now: float) -> Decision
     late = [standby for standby in standbys if not _point_id(standby)]
     if not late:
         ids = tuple(map(_point_id, standbys))
-        return written(replace(taken, at=now, ids=ids, period_id=period.id if period else ""))
+        noted = [Update(object=replace(period, point_ids=ids))] if period else []
+        return written(
+            replace(taken, at=now, ids=ids, period_id=period.id if period else ""), *noted
+        )
     if dropped := [standby for standby in late if not standby.owes_point and not standby.sync_id]:
         why = f"node {name_of_node(state, dropped[0].target_id)} has not kept it: its disk may be too full"
     elif now >= taken.requested_at + seconds:

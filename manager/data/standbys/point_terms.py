@@ -1,6 +1,8 @@
 """What a standby derives from its stack: the restore points to keep, and whether a rewind locks it. Pure."""
 
 from dataclasses import replace
+from operator import attrgetter
+from typing import Final
 
 from common.features import REWINDS, supports
 from common.model.rewind import PointTerms
@@ -11,6 +13,9 @@ from manager.services.stacks.point_wait import awaits_point, points_seconds
 from manager.store.state import State
 from manager.volumes.claims import live_users
 from manager.volumes.standbys import current_copies, source_copies
+
+PINNED_PERIODS: Final = 10
+"""Their points of releases stay without a history too."""
 
 
 def derived(state: State, standby: Standby) -> Standby:
@@ -56,15 +61,14 @@ def _stack(state: State, standby: Standby) -> str:
 def _terms(state: State, standby: Standby) -> PointTerms | None:
     if not (seconds := points_seconds(state, standby.stack)):
         return standby.point_terms
-    pinned: list[str] = []
+    periods = sorted(state.periods_by_stack.of(standby.stack), key=attrgetter("began_at"))
+    pinned = [key for period in periods[-PINNED_PERIODS:] for key in period.point_ids]
     for release in history_of(state, standby.stack):
         if release.rewind and (release.locks_stack or release.has_rewound):
             pinned += (group.point_id for group in release.rewind.groups)
         pinned += release.point.ids if release.point else ()
     pinned += [standby.point_request.sync_id] if standby.point_request else ()
-    since = max(
-        (period.began_at for period in state.periods_by_stack.of(standby.stack)), default=0.0
-    )
+    since = periods[-1].began_at if periods else 0.0
     return PointTerms(
         keep_seconds=seconds, since=since, pinned=tuple(dict.fromkeys(filter(None, pinned)))
     )

@@ -50,3 +50,13 @@ def test_a_release_that_the_client_writes_warns(released, monkeypatch):
     monkeypatch.setattr("cli.swarmctl.compose.submission.SUBMISSION_BYTES_MAX", 0)
     assert "restore point" not in operator.deploy(compose(1))[1]
     assert "no restore point from just before release 3" in operator.deploy(compose(2))[1]
+
+
+def test_the_point_of_a_release_outlasts_the_removal_of_its_stack(released):
+    site, operator = released(compose(1), compose(2))
+    [point] = (point for point in operator.points() if point["BeforeRelease"] == 2)
+    ids = set(site.release.point.ids)
+    operator.command("stack rm shop")
+    operator.release(compose(2))
+    assert point["ID"] in [point["ID"] for point in operator.points()]
+    assert ids <= set(site.standby.point_terms.pinned)
