@@ -344,6 +344,7 @@ check_host() {
         find_installer
         [ "$installer" != apt-get ] || (apt_tries=2 && need restic) || say "continuing without restic"
         want_haproxy
+        want_wireguard
         if [ -z "$(release_of current)" ]; then
             need_kernel
             ! swarmd_runs || die "a swarmd that was not installed by this script is running: stop it first (./quickstart.sh down)"
@@ -407,7 +408,7 @@ install() {
     if [ -z "$was" ] || [ -e "$data/swarm/node" ]; then show_closed_ports && show_closed_route_ports; fi
     [ -n "$was" ] || cat <<END_NEXT
 
-Next, on the first host:         swarmctl swarm init --advertise-addr ADDRESS
+Next, on the first host:         swarmctl swarm init --encrypt-traffic --advertise-addr ADDRESS
 On every other host:             swarmctl swarm join --token TOKEN --advertise-addr ADDRESS FIRST:2377
 docs/guides/install.md shows three hosts, and how to upgrade them one by one.
 To undo this:                    ./install.sh uninstall --purge

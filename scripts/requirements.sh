@@ -183,6 +183,22 @@ want_haproxy() {
     fi
 }
 
+has_wireguard_module() {
+    [ -d /sys/module/wireguard ] || env PATH="$PATH:/usr/sbin:/sbin" modprobe -qn wireguard 2>/dev/null
+}
+
+# Only encrypted traffic needs it, and only then does it run.
+want_wireguard() {
+    ! has_wireguard_module || return 0
+    find_installer
+    [ "$installer" != apt-get ] || (apt_tries=2 && need wireguard-go) || true # the warning follows
+    if has wireguard-go; then
+        say "this kernel has no WireGuard: encrypted traffic will use wireguard-go, which is several times slower and takes 60 to 120 MB of memory"
+    else
+        say "warning: this host cannot encrypt traffic between nodes: install the kernel module wireguard, or the program wireguard-go"
+    fi
+}
+
 # Distributions backport features, so the version says little. Each call gets invalid arguments and has no effect.
 need_kernel() {
     python=$(find_python) || die "swarmd needs Python $python_least or newer"

@@ -137,6 +137,11 @@ def a_second_create_changes_nothing(lab: SshHosts) -> None:
     assert json.loads(saved.read_text()) == before
 
 
+def create_encrypts_the_existing_swarm(lab: SshHosts) -> None:
+    report = output(lab.swarmctl(*CREATE, "--encrypt-traffic"))
+    assert "The encrypted overlay network carries TCP and 1370-byte packets" in report
+
+
 def another_swarm_is_left_alone(lab: SshHosts) -> None:
     report = output(
         lab.swarmctl("cluster", "create", "--name=other", "--manager=root@m1", "--worker=root@w1"),
@@ -215,6 +220,7 @@ def test_a_cluster_is_checked_created_extended_and_upgraded(lab: SshHosts) -> No
     create_resumes_after_an_interrupt(lab)
     add_reports_a_path_that_drops_full_size_packets(lab)
     a_second_create_changes_nothing(lab)
+    create_encrypts_the_existing_swarm(lab)
     another_swarm_is_left_alone(lab)
     upgrade_stops_at_the_first_failure_and_resumes(lab)
     reboot_hands_over_a_protected_stack(lab)
@@ -224,7 +230,7 @@ def test_a_cluster_is_checked_created_extended_and_upgraded(lab: SshHosts) -> No
 @pytest.mark.exhaustive
 def test_a_reboot_of_autolocked_managers_resumes_after_an_interrupt() -> None:
     with ssh_hosts(MANAGERS) as lab, ThreadPoolExecutor() as pool:
-        output(lab.swarmctl(*CREATE))
+        output(lab.swarmctl(*CREATE, "--encrypt-traffic"))
         on(lab, "m1", "swarm", "update", "--autolock")
         client = protected_ledger(lab)
         lab.take_starts()

@@ -203,8 +203,7 @@ def endpoint_table(  # noqa: PLR0915 - a statement for each group of handlers
         Endpoint("GET /swarmd/audit", audit_reader.read, ADMIN_ONLY, quiet("audit read"), LOCAL),
         # the swarm
         Endpoint("GET /swarm", swarm.inspect, ANY_ROLE, Action("swarm inspect", Kind.TOKENS), CURRENT),
-        Endpoint("GET /swarmd/traffic", traffic.inspect, ADMIN_ONLY, quiet("swarm traffic inspect"), CURRENT),
-        Endpoint("POST /swarmd/traffic", traffic.update, ADMIN_ONLY, change("swarm traffic update"), CURRENT),
+        Endpoint("POST /swarmd/traffic", traffic.update, ADMIN_ONLY, change("swarm update"), CURRENT),
         Endpoint("POST /swarm/update", swarm.update, ADMIN_ONLY, change("swarm update", details=_ROTATIONS), CURRENT),
         Endpoint("GET /swarm/unlockkey", swarm.unlock_key, ADMIN_ONLY, change("swarm unlock-key"), CURRENT),
         Endpoint("GET /swarm/snapshot", snapshots.save, ADMIN_ONLY, transfer("swarm snapshot save"), CURRENT),

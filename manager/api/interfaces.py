@@ -297,8 +297,8 @@ class SwarmNode(Protocol):
         """
         ...
 
-    async def join(self, request: JoinRequest) -> None:
-        """Joins an existing swarm; the join token determines the role.
+    async def join(self, request: JoinRequest) -> Sequence[str]:
+        """Joins an existing swarm; the join token determines the role. Returns warnings.
 
         Raises:
             InvalidInputError: the token or an address cannot be right; nothing was changed.

@@ -122,8 +122,8 @@ class Swarm:
         requested = parse_join_request(await read_json(request))
         if self._node.local_state() is not LocalState.INACTIVE:
             raise swarm_exists()
-        await self._node.join(requested)
-        return web.Response()
+        warnings = await self._node.join(requested)
+        return json_response({"Warnings": warnings}) if warnings else web.Response()
 
     async def set_addresses(self, request: web.Request) -> web.Response:
         """``POST /swarmd/addresses``."""

@@ -1,18 +1,17 @@
 """``/swarmd/traffic``: whether all overlay traffic is encrypted, and whether it prefers nearby tasks."""
 
 from dataclasses import replace
-from itertools import islice
 
 from aiohttp import web
 
 from common.access.audit import audit_detail
-from common.engine_api.http import json_response, read_json
+from common.engine_api.http import read_json
 from common.errors import InvalidInputError
 from common.features import MESH
 from common.model.engine_json import parse
 from common.specs.raw import body_object, member
 from common.system.clock import Clock
-from manager.api.client_store import ClientStore, state_of
+from manager.api.client_store import ClientStore
 from manager.api.interfaces import SwarmNode
 from manager.api.rollouts import require_feature
 from manager.api.swarm import cluster_of
@@ -22,27 +21,10 @@ from manager.store.changes import Change, Update
 
 
 class TrafficSettings:
-    """The handlers."""
+    """The handler. ``GET /swarm`` shows the settings."""
 
     def __init__(self, node: SwarmNode, clock: Clock) -> None:
         self._node, self._clock = node, clock
-
-    async def inspect(self, request: web.Request) -> web.Response:
-        """``GET /swarmd/traffic``."""
-        state = state_of(self._node, request)
-        traffic = (cluster := cluster_of(state)).traffic
-        awaited = list(islice(switch.awaited(state, cluster), switch.REASONS_MAX))
-        is_waiting = bool(awaited) and self._clock.now() < switch.deadline(state, traffic)
-        return json_response(
-            {
-                "Encrypt": traffic.encrypts,
-                "PreferNearby": traffic.prefers_nearby,
-                "Stage": traffic.stage.name.lower(),
-                "Switching": traffic.is_switching or is_waiting,
-                "Awaited": awaited,
-                "Error": traffic.error,
-            }
-        )
 
     async def update(self, request: web.Request) -> web.Response:
         """``POST /swarmd/traffic``. It only begins a switch."""
@@ -67,4 +49,4 @@ class TrafficSettings:
             return [Update(object=replace(cluster, traffic=traffic))]
 
         await update_in_sequence(store, decide)
-        return await self.inspect(request)
+        return web.Response()

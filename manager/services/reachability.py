@@ -16,6 +16,7 @@ from manager.allocator.service_networks import uses_ingress
 from manager.cluster.connectivity import (
     Impairment,
     broken_paths,
+    is_encrypted,
     overlays,
     unable_nodes,
     why_cannot_reach,
@@ -99,7 +100,7 @@ def network_warnings(view: State, services: Sequence[Service]) -> tuple[str, ...
             why_cannot_reach(state.nodes, node, peer, network)
             for network in overlays(state, _networks(state, service))
             for node in filter(None, map(state.nodes.get, node_ids))
-            for peer in broken_paths(state.nodes, node, encrypted=network.is_encrypted)
+            for peer in broken_paths(state.nodes, node, encrypted=is_encrypted(node, network))
             if not (is_down(node) or is_down(peer))
         )
     texts = {impairment.text(state.cluster()) for impairment in found if impairment}
@@ -176,7 +177,7 @@ def _awaits_probes(state: State, service: Service, now: float) -> bool:
         ends = {node.id: node for node in (*flow.clients, *flow.servers)}
         for node in ends.values() if len(ends) > 1 else ():
             report = node.description.overlay
-            awaited = report.encrypted_awaited if flow.network.is_encrypted else ()
+            awaited = report.encrypted_awaited if is_encrypted(node, flow.network) else ()
             if awaited is None and flow.network.id in new and _probes_wireguard(state, node):
                 return True
             if not ends.keys().isdisjoint((*report.silent, *(awaited or ()))[:UNDECIDED_MAX]):

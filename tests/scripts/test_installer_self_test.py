@@ -7,7 +7,8 @@ import pytest
 
 REPOSITORY = Path(__file__).parents[2]
 STAND_INS = """
-need_root() { :; }; need_kernel() { :; }; want_haproxy() { :; }; find_installer() { installer=; }
+need_root() { :; }; need_kernel() { :; }; want_haproxy() { :; }; want_wireguard() { :; }
+find_installer() { installer=; }
 swarmd_runs() { false; }; release_of() { :; }
 need() { echo packages; code=${later:-$code}; }
 self_test() { echo why; return "$code"; }

@@ -144,3 +144,25 @@ def test_an_existing_haproxy_is_left_alone(tmp_path: Path, version: str, *, is_o
     (tmp_path / "version").write_text(version)
     warning = "==> warning: HAProxy is older than 2.4, so this host cannot serve routes: upgrade it"
     assert installing_haproxy(["sh"], tmp_path) == [warning] * is_old
+
+
+@pytest.mark.parametrize(
+    ("module", "apt", "last_words"),
+    [
+        ("true", "true", ""),
+        ("false", "true", "of memory"),
+        ("false", "false", "program wireguard-go"),
+    ],
+)
+def test_wireguard_go_is_installed_only_without_the_module(tmp_path, module, apt, last_words):
+    text = f"""
+id() {{ echo 0; }}
+find_installer() {{ installer=apt-get; }}
+has_wireguard_module() {{ {module}; }}
+has() {{ [ -e {tmp_path}/$1 ]; }}
+apt() {{ [ "$1" != install ] || {{ {apt} && touch {tmp_path}/wireguard-go; }}; }}
+want_wireguard
+"""
+    done = script(["sh"], text)
+    assert (done.returncode, bool(done.stdout)) == (0, bool(last_words))
+    assert done.stdout.strip().endswith(last_words)

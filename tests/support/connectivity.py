@@ -2,11 +2,13 @@
 
 from dataclasses import replace
 
+from common.features import SUPPORTED
+from common.model.cluster import Cluster
 from common.model.host import DataPathFault, HostReport
 from common.model.node import NodeState, OverlayReport, Role
 from common.model.task import NetworkAttachmentConfig
 from manager.store.changes import Create, Update
-from tests.support.builders import network
+from tests.support.builders import network, state_of
 from tests.support.routes import router
 
 NO_MODULE = HostReport(faults=(DataPathFault(cause="br_netfilter is missing"),))
@@ -45,3 +47,8 @@ async def with_overlay(store):
 
 async def break_data_path(store, node_id):
     await store.propose([Update(object=described(store.state.nodes[node_id], host=NO_MODULE))])
+
+
+def encrypting(traffic, *objects):
+    """A swarm with these settings for traffic."""
+    return state_of([Cluster(id="c", features=SUPPORTED, traffic=traffic), *objects])

@@ -23,7 +23,9 @@ class Problem(NamedTuple):
     text: str
 
 
-def join_problems(targets: Sequence[Target], swarm: Swarm | None, version: str) -> list[Problem]:
+def join_problems(
+    targets: Sequence[Target], swarm: Swarm | None, version: str, *, is_encrypted: bool = False
+) -> list[Problem]:
     """Why these hosts cannot form the swarm, or join it."""
     found = [
         Problem(target.name, text)
@@ -32,7 +34,8 @@ def join_problems(targets: Sequence[Target], swarm: Swarm | None, version: str) 
             *_membership_problems(target, swarm),
             *(install_problems(target.facts, version) if target.is_new else ()),
             *_address_problems(target, targets),
-            *_duplicates(target, targets, swarm),
+            *_duplicates(target, targets, swarm, is_encrypted=is_encrypted),
+            *(_wireguard_problems(target.facts) if is_encrypted else ()),
         )
     ]
     found += _clock_problems(targets)
@@ -103,6 +106,11 @@ def _package_problems(facts: Facts) -> Iterator[str]:
         yield f"packages are missing: {facts.missing_packages}"
 
 
+def _wireguard_problems(facts: Facts) -> Iterator[str]:
+    if not (facts.wireguard or facts.package_manager == "apt-get"):
+        yield "cannot encrypt its traffic: install the kernel module wireguard, or the program wireguard-go"
+
+
 def state_problem(facts: Facts) -> str:
     """Why a host that is in a swarm does not take part in it; empty if it does, or is in none."""
     state = facts.membership.state
@@ -160,7 +168,9 @@ def is_routable(text: str) -> bool:
     return not (is_local or address.is_unspecified or address.is_multicast or "%" in text)
 
 
-def _duplicates(target: Target, targets: Sequence[Target], swarm: Swarm | None) -> Iterator[str]:
+def _duplicates(
+    target: Target, targets: Sequence[Target], swarm: Swarm | None, *, is_encrypted: bool
+) -> Iterator[str]:
     if not target.is_new:
         yield from _same_node(target, targets)
         return
@@ -183,7 +193,9 @@ def _duplicates(target: Target, targets: Sequence[Target], swarm: Swarm | None) 
                 f"(if it was lost with volumes, run swarmctl node recover {node.id} first)"
             )
     for other in (*earlier, *(other for other in targets if not other.is_new)):
-        if other.address == target.address and is_routable(target.address):
+        # Two homes may use the same private address.
+        may_share = is_encrypted and MANAGER not in (target.role, other.role)
+        if other.address == target.address and is_routable(target.address) and not may_share:
             yield f"has the same address as {other.name}, {target.address}: use {target.name},advertise-addr=IP"
 
 

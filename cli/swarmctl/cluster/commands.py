@@ -20,6 +20,7 @@ from cli.swarmctl.cluster.release import Release, own_release
 from cli.swarmctl.cluster.upgrade import upgrade_hosts
 from cli.swarmctl.errors import CommandError, failure, wrong_usage
 from cli.swarmctl.flags.declaration import command, integer, option, repeatable, switch
+from cli.swarmctl.flags.swarm_flags import ENCRYPT_HELP
 from cli.swarmctl.output.display import echo
 from common.labels.values import duration_between
 
@@ -68,6 +69,7 @@ def setup() -> None:
         "UDP port of overlay networks (default 4789)",
         read=integer(1024, 49151),
     ),
+    switch("--encrypt-traffic", ENCRYPT_HELP),
     _DRY_RUN,
 )
 def create(managers: tuple[Host, ...], workers: tuple[Host, ...], name: str, **flags: Any) -> None:  # noqa: ANN401

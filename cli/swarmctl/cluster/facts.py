@@ -52,6 +52,8 @@ class Facts:
     missing_packages: str = ""
     has_haproxy: bool = True
     has_restic: bool = True
+    wireguard: str = "kernel"
+    """``kernel``, ``program``, or empty."""
     release: str = ""
     """The directory of the installed release, such as ``0.2.0-20260101120000``."""
     digest: str = ""
@@ -104,6 +106,7 @@ class Swarm:
     nodes: Mapping[str, Node]
     data_path_port: int = DATA_PATH_PORT
     is_autolocked: bool = False
+    is_encrypted: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -153,7 +156,7 @@ def read_facts(output: str) -> Facts:
         raise ValueError("the output is incomplete")
     texts = (
         "hostname system kernel kernel_problem firewall python package_manager install_command "
-        "missing_packages missing_tools release digest daemon"
+        "missing_packages missing_tools release digest daemon wireguard"
     )
     fields: dict[str, Any] = {key: values.get(key, "") for key in texts.split()}
     switches = "has_systemd has_usable_python has_haproxy has_restic has_swarm_data"
@@ -190,6 +193,7 @@ def read_swarm(swarm: Mapping[str, Any], nodes: list[Mapping[str, Any]]) -> Swar
         nodes={node["ID"]: _read_node(node) for node in nodes},
         data_path_port=swarm.get("DataPathPort") or DATA_PATH_PORT,
         is_autolocked=bool(swarm["Spec"].get("EncryptionConfig", {}).get("AutoLockManagers")),
+        is_encrypted=bool(swarm.get("SwarmdEncryptTraffic")),
     )
 
 

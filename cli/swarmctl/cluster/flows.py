@@ -85,7 +85,7 @@ def overlay_flows(mtus: Mapping[str, int]) -> list[Flow]:
     ]
 
 
-def overlay_problems(lost: Iterable[Flow], data_path_port: int) -> Iterator[Problem]:
+def overlay_problems(lost: Iterable[Flow], *udp_ports: int) -> Iterator[Problem]:
     """The most basic failure of each pair of hosts."""
     first: dict[tuple[str, str], Flow] = {}
     lost = sorted(lost, key=lambda flow: (flow.port != OVERLAY_UDP, flow.size))
@@ -106,7 +106,7 @@ def overlay_problems(lost: Iterable[Flow], data_path_port: int) -> Iterator[Prob
             )
         else:
             text = (
-                f"no overlay packets arrive from {flow.source}: open {data_path_port}/udp, "
+                f"no overlay packets arrive from {flow.source}: open {','.join(map(str, udp_ports))}/udp, "
                 "and check that the packets come from that host's advertise address"
             )
         yield Problem(flow.destination, text)

@@ -22,7 +22,9 @@ from cli.swarmctl.cluster.routes import note_route_ports, warn_of_missing_haprox
 from cli.swarmctl.cluster.selection import manager_hosts
 from cli.swarmctl.cluster.ssh import HostError
 from cli.swarmctl.cluster.survey import Survey, survey
+from cli.swarmctl.errors import CommandError
 from cli.swarmctl.first_probes import probe_warnings
+from cli.swarmctl.traffic import update_traffic
 
 READY_SECONDS_MAX: Final = 180.0
 
@@ -37,6 +39,7 @@ class JoinRequest:
     open_firewall: bool
     dry_run: bool
     data_path_port: int | None = None
+    encrypt_traffic: bool = False
 
 
 def join_hosts(
@@ -49,16 +52,18 @@ def join_hosts(
     """
     found = survey(fleet, release, inventory, request.roles, may_create=request.may_create)
     swarm, targets = found.swarm, found.targets
+    is_encrypted = request.encrypt_traffic or bool(swarm and swarm.is_encrypted)
     ports = Ports(
         fleet,
         release,
         swarm,
         swarm.data_path_port if swarm else request.data_path_port or DATA_PATH_PORT,
+        is_encrypted,
     )
     problems = [
         *found.problems,
         *_swarm_problems(found, inventory, request),
-        *join_problems(targets, swarm, release.version),
+        *join_problems(targets, swarm, release.version, is_encrypted=is_encrypted),
     ]
     probed = [target for target in targets if _can_test_ports(target, targets, swarm)]
     problems += ports.problems(probed, will_open=request.open_firewall)
@@ -66,7 +71,10 @@ def join_hosts(
         fleet.show(target.name, "has problems" if target.name in dict(problems) else "checked")
     if problems:
         raise ProblemsError(problems)
-    for warning in _warnings(found, release):
+    for warning in (
+        *_warnings(found, release),
+        *(_slow_encryption(targets) if is_encrypted else ()),
+    ):
         fleet.say(f"WARNING: {warning}")
     if request.dry_run:
         return list(_plan(found, release, request))
@@ -87,11 +95,11 @@ def join_hosts(
                 [target for target in targets if _is_ready(target, swarm) or target.is_new]
             )
         )
-    swarm, manager, hosts = _form_swarm(fleet, found, inventory, ports.data_path_port)
+    swarm, manager, hosts = _form_swarm(fleet, found, inventory, ports)
 
     nodes = {target.name: swarm.nodes[hosts[target.name]] for target in targets}
     tested = [name for name, node in nodes.items() if node.is_ready and node.is_active]
-    summary = check_overlay(fleet, release, tested, manager, swarm.data_path_port)
+    summary = check_overlay(fleet, release, tested, manager, swarm)
     for name, node in nodes.items():
         fleet.show(
             name,
@@ -156,9 +164,19 @@ def _warnings(found: Survey, release: Release) -> Iterator[str]:
         yield f"{', '.join(late)}: without Python, ports can be tested only after the installation"
 
 
+def _slow_encryption(targets: Sequence[Target]) -> Iterator[str]:
+    if names := [target.name for target in targets if target.facts.wireguard != "kernel"]:
+        yield (
+            f"{', '.join(names)}: the kernel has no WireGuard. wireguard-go encrypts instead, "
+            "which is several times slower and takes 60 to 120 MB of memory"
+        )
+
+
 def _plan(found: Survey, release: Release, request: JoinRequest) -> Iterator[str]:
     yield "All checks passed. Without --dry-run:"
     has_swarm = found.swarm is not None
+    if request.encrypt_traffic:
+        yield "  swarm: encrypt all overlay traffic"
     for target in found.targets:
         steps = []
         if request.open_firewall and target.facts.firewall:
@@ -188,18 +206,20 @@ def _install(fleet: Fleet, release: Release, target: Target) -> None:
 
 
 def _form_swarm(
-    fleet: Fleet, found: Survey, inventory: Inventory, data_path_port: int
+    fleet: Fleet, found: Survey, inventory: Inventory, ports: Ports
 ) -> tuple[Swarm, str, dict[str, str]]:
     """Returns the swarm, one of its managers, and the node IDs by ssh destination."""
     new = {target.name: target for target in found.targets if target.is_new}
     hosts = dict(found.hosts) if found.swarm else {}
     if found.swarm:
         manager = min(found.managers, key=lambda name: not _is_leader(found, name))
+        if ports.is_encrypted and not found.swarm.is_encrypted:
+            fleet.one(manager, lambda name: _encrypt(fleet, name))
     else:
         first = new.pop(manager := next(iter(new)))
         # Marks the new swarm as ours.
         inventories.save(Inventory(inventory.name, "", {manager: ""}, (manager,)))
-        hosts[manager] = fleet.one(manager, lambda _: _init(fleet, first, data_path_port))
+        hosts[manager] = fleet.one(manager, lambda _: _init(fleet, first, ports))
 
     def current(name: str) -> Swarm:
         return fleet.retry(lambda: fetch_swarm(fleet.sessions[name]), READY_SECONDS_MAX)
@@ -236,11 +256,21 @@ def _is_leader(found: Survey, name: str) -> bool:
     return node is not None and node.is_leader
 
 
-def _init(fleet: Fleet, target: Target, data_path_port: int) -> str:
+def _init(fleet: Fleet, target: Target, ports: Ports) -> str:
     fleet.show(target.name, "creating the swarm")
     with fleet.sessions[target.name].api() as client:
-        body = {"AdvertiseAddr": target.address, "DataPathPort": data_path_port}
+        body = {"AdvertiseAddr": target.address, "DataPathPort": ports.data_path_port}
+        body |= {"SwarmdEncryptTraffic": True} if ports.is_encrypted else {}
         return str(client.post("/swarm/init", body))
+
+
+def _encrypt(fleet: Fleet, manager: str) -> None:
+    fleet.show(manager, "encrypting all traffic")
+    try:
+        with fleet.sessions[manager].api() as client:
+            update_traffic(client, encrypt=True, quiet=True)
+    except CommandError as error:
+        raise HostError(str(error)) from error
 
 
 def _join(fleet: Fleet, target: Target, manager: str, manager_address: str) -> str:
@@ -267,7 +297,8 @@ def _join(fleet: Fleet, target: Target, manager: str, manager_address: str) -> s
     }
     try:
         with session.api() as client:
-            client.post("/swarm/join", body)
+            for warning in (client.post("/swarm/join", body) or {}).get("Warnings", ()):
+                fleet.say(f"WARNING: {target.name}: {warning}")
     except HostError as error:
         if fetch_membership(session).state == "inactive":  # a slow join continues in the background
             raise HostError(f"cannot join: {error}") from error

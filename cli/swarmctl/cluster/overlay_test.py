@@ -12,12 +12,14 @@ from typing import Final
 
 from cli.swarmctl.client import ApiError
 from cli.swarmctl.cluster.checks import Problem
+from cli.swarmctl.cluster.facts import Swarm
 from cli.swarmctl.cluster.fleet import Fleet, ProblemsError
 from cli.swarmctl.cluster.flows import OVERLAY_TCP, OVERLAY_UDP, overlay_flows, overlay_problems
 from cli.swarmctl.cluster.release import Release
 from cli.swarmctl.cluster.ssh import HostError, Session
 from cli.swarmctl.cluster.traffic import Endpoint, probing
 from common.engine_client.client import messages
+from common.network.data_path import WIREGUARD_PORTS
 
 NAME: Final = "swarmctl-overlay-test"
 """Of the network, the image and the containers, so that the next run removes what a killed one has left."""
@@ -30,7 +32,7 @@ _HOST_DIRECTORIES: Final = (
 
 
 def check_overlay(
-    fleet: Fleet, release: Release, names: Sequence[str], manager: str, data_path_port: int
+    fleet: Fleet, release: Release, names: Sequence[str], manager: str, swarm: Swarm
 ) -> str:
     """Returns a summary.
 
@@ -53,7 +55,8 @@ def check_overlay(
         with probing(fleet, release, endpoints) as probes:
             mtus = probes.mtus
             problems += overlay_problems(
-                probes.lost(overlay_flows(mtus), CONVERGE_SECONDS_MAX), data_path_port
+                probes.lost(overlay_flows(mtus), CONVERGE_SECONDS_MAX),
+                *(WIREGUARD_PORTS if swarm.is_encrypted else (swarm.data_path_port,)),
             )
     except ProblemsError as error:
         problems += [
@@ -68,7 +71,10 @@ def check_overlay(
         raise ProblemsError(problems)
     if len(names) <= 1:
         return "No overlay traffic was sent: that needs two active nodes."
-    return f"The overlay network carries TCP and {min(mtus.values())}-byte packets between {len(names)} nodes."
+    return (
+        f"The {'encrypted ' * swarm.is_encrypted}overlay network carries TCP "
+        f"and {min(mtus.values())}-byte packets between {len(names)} nodes."
+    )
 
 
 def _has_network(session: Session) -> bool:

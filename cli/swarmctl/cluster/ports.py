@@ -23,6 +23,7 @@ class Ports:
     release: Release
     swarm: Swarm | None
     data_path_port: int
+    is_encrypted: bool = False
 
     def problems(self, targets: Sequence[Target], *, will_open: bool = False) -> list[Problem]:
         """Ports that are in use or closed. With ``will_open``, those behind ufw or firewalld may still be closed."""
@@ -57,7 +58,17 @@ class Ports:
             for name, ports in busy.items()
             if ports
         ]
+        lost = self._needed(lost, targets) if self.is_encrypted else lost
         return [*in_use, *flows.closed_port_problems(lost, targets)]
+
+    def _needed(self, lost: Sequence[flows.Flow], targets: Sequence[Target]) -> list[flows.Flow]:
+        """With encryption, nothing uses the VXLAN port, and workers need only outgoing connections."""
+        managers = {target.name for target in targets if flows.manager_port(target, self.swarm)}
+        return [
+            flow
+            for flow in lost
+            if flow.destination in managers and flow.port != f"{self.data_path_port}/udp"
+        ]
 
     def open(self, targets: Sequence[Target]) -> None:
         """Opens the ports of each host to the other nodes. Workers get the manager port too, for a later promotion."""

@@ -68,7 +68,7 @@ def upgrade_hosts(
         fleet.say(f"Every node runs {release}")
     active = {node.id for node in swarm.nodes.values() if node.is_active}
     tested = [name for name, node_id in found.hosts.items() if node_id in active]
-    summary = check_overlay(fleet, release, tested, found.managers[0], swarm.data_path_port)
+    summary = check_overlay(fleet, release, tested, found.managers[0], swarm)
     for name in found.hosts:
         fleet.show(name, "ready" if name in tested else "ready; overlay not tested: not active")
     return [

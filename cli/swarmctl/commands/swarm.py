@@ -26,12 +26,17 @@ from cli.swarmctl.flags.declaration import (
     switch,
 )
 from cli.swarmctl.flags.list_flags import FORMAT
-from cli.swarmctl.flags.swarm_flags import ADDRESS_FLAGS, CERT_EXPIRY, EXTERNAL_CA, LISTEN_ADDR
+from cli.swarmctl.flags.swarm_flags import (
+    ADDRESS_FLAGS,
+    CERT_EXPIRY,
+    ENCRYPT_HELP,
+    EXTERNAL_CA,
+    LISTEN_ADDR,
+)
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_objects, show_warnings
 from cli.swarmctl.traffic import update_traffic
 
-_ENCRYPT_HELP = "Send all overlay traffic through WireGuard, which also works behind NAT"
 _API_PORT = "/swarmd/access/port"
 _SPEC_FIELDS = {
     "autolock": ("EncryptionConfig", "AutoLockManagers"),
@@ -111,7 +116,7 @@ def _yes_or_no(text: str) -> bool:
         "Enable manager autolocking (requiring an unlock key to start a stopped manager)",
         default=None,
     ),
-    switch("--encrypt-traffic", _ENCRYPT_HELP),
+    switch("--encrypt-traffic", ENCRYPT_HELP),
     switch("--force-new-cluster", "Force create a new cluster from current state"),
 )
 def init(**flags: Any) -> None:  # noqa: ANN401 - the options
@@ -139,8 +144,9 @@ def init(**flags: Any) -> None:  # noqa: ANN401 - the options
     print_new_swarm(client, "initialized", node_id)
     if given["autolock"]:
         print_unlock_key(client)
-    if given["encrypt_traffic"]:  # an older daemon ignores the field, and so does a forced cluster
-        update_traffic(client, lambda _: None, encrypt=True)
+    # An older daemon ignores the field, and a forced cluster keeps its setting.
+    if given["encrypt_traffic"] and not client.get("/swarm").get("SwarmdEncryptTraffic"):
+        raise failure("the traffic is not encrypted: run `swarmctl swarm update --encrypt-traffic`")
 
 
 def _warn_about_kept_settings(flags: dict[str, Any]) -> None:
@@ -177,7 +183,7 @@ def _with_flags(spec: dict[str, Any], given: dict[str, Any]) -> dict[str, Any]:
 def join(remote: str, token: str, **given: str) -> None:
     """Join a swarm as a node and/or manager."""
     client = current_client()
-    client.post(
+    response = client.post(
         "/swarm/join",
         {
             "ListenAddr": given["listen_addr"],
@@ -190,6 +196,7 @@ def join(remote: str, token: str, **given: str) -> None:
     )
     is_manager = (client.get("/info").get("Swarm") or {}).get("ControlAvailable")
     echo(f"This node joined a swarm as a {'manager' if is_manager else 'worker'}.")
+    show_warnings(response)
     show_warnings({"Warnings": probe_warnings(client)})
 
 
@@ -261,7 +268,7 @@ def inspect(format_: str | None) -> None:
         "--api-name NAME", "Add a DNS name or IP address under which clients reach that port"
     ),
     repeatable("--api-name-rm NAME", "Remove a name of the API port"),
-    option("--encrypt-traffic [true|false]", _ENCRYPT_HELP, read=boolean, implied="true"),
+    option("--encrypt-traffic [true|false]", ENCRYPT_HELP, read=boolean, implied="true"),
     option(
         "--prefer-nearby [true|false]",
         "Keep tasks and requests near their data if hosts are far apart",
@@ -274,8 +281,7 @@ def update(**given: Any) -> None:  # noqa: ANN401 - the options
     """Update the swarm."""
     client, routes = current_client(), route_settings(given)
     traffic = {"encrypt": given["encrypt_traffic"], "prefer_nearby": given["prefer_nearby"]}
-    if has_traffic := any(value is not None for value in traffic.values()):
-        update_traffic(client, echo, **traffic)
+    has_traffic = any(value is not None for value in traffic.values())
     before = client.get("/swarm")
     api = _api_settings(given["api_port"], given["api_name"], given["api_name_rm"])
     spec = _with_flags(before["Spec"], given)
@@ -283,13 +289,15 @@ def update(**given: Any) -> None:  # noqa: ANN401 - the options
         update_route_settings(routes, yes=given["yes"])
     if not (api or routes or has_traffic) or spec != before["Spec"]:
         client.post("/swarm/update", spec, version=str(before["Version"]["Index"]))
-    if given["autolock"] and not is_locking(before) and api:
+    if given["autolock"] and not is_locking(before) and (api or has_traffic):
         print_unlock_key(client)  # before a request that can fail, or close this client's port
+    if has_traffic:
+        update_traffic(client, **traffic)
     if api:
         show_warnings(client.post(_API_PORT, api))
     _warn_about_flags(given, _NOT_CONFIGURABLE, "swarmd's Raft snapshots are not configurable")
     echo("Swarm updated.")
-    if given["autolock"] and not is_locking(before) and not api:
+    if given["autolock"] and not is_locking(before) and not (api or has_traffic):
         print_unlock_key(client)
 
 

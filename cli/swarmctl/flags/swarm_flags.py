@@ -24,3 +24,4 @@ CERT_EXPIRY: Final = option(
     "--cert-expiry DURATION", "Validity period for node certificates", read=arguments.duration
 )
 EXTERNAL_CA: Final = unsupported("--external-ca", "external certificate authorities")
+ENCRYPT_HELP = "Send all overlay traffic through WireGuard, which also works behind NAT"

@@ -46,14 +46,13 @@ RETRY_SECONDS_MAX: Final = 5.0
 log = logging.getLogger("swarmd.node")
 
 
-async def join(lifecycle: Lifecycle, request: JoinRequest) -> None:
+async def join(lifecycle: Lifecycle, request: JoinRequest) -> Sequence[str]:
     """Implements ``SwarmNode.join``; the caller holds ``lifecycle.change_lock``."""
     lifecycle.refuse_in_a_swarm()
     placed = await new_membership(lifecycle.deps, request, "", "")
     await lifecycle.forget()
-    issued = await request_identity(
-        request, placed.address, lifecycle.describe(), lifecycle.deps.clock
-    )
+    description = replace(lifecycle.describe(), data_path_address=placed.data_path_address)
+    issued = await request_identity(request, placed.address, description, lifecycle.deps.clock)
     membership = replace(
         placed,
         node_id=issued.node_id,
@@ -75,6 +74,7 @@ async def join(lifecycle: Lifecycle, request: JoinRequest) -> None:
     if not running.joined.done():
         raise UnavailableError(JOIN_TIMEOUT)
     log.info("joined a swarm", extra={"node": membership.node_id, "role": issued.role.value})
+    return issued.warnings
 
 
 async def _until_joined(running: Running) -> None:
@@ -101,6 +101,7 @@ class IssuedIdentity:
     cluster_id: str
     role: Role
     credentials: Credentials
+    warnings: tuple[str, ...] = ()
 
 
 class JoinContext(Protocol):
@@ -147,6 +148,9 @@ async def request_identity(
         "Availability": request.availability.value,
         "Description": render(description),
         "Features": SUPPORTED,
+        "CanEncrypt": bool(description.wireguard_key),
+        "DataPathAddress": description.data_path_address,
+        "SourceAddresses": description.source_addresses,
     }
 
     async def get_certificate(manager: str) -> dict[str, Any]:
@@ -163,6 +167,7 @@ async def request_identity(
             credentials=Credentials(
                 root=root, certificate=str(given["Certificate"]).encode(), key=key
             ),
+            warnings=tuple(map(str, given.get("Warnings", ()))),
         )
     except (ValueError, KeyError, TypeError) as error:
         raise UnavailableError(

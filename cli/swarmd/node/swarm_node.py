@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
@@ -144,8 +144,8 @@ class SwarmNode:
 
         return await self._change(lambda: init_swarm.restore(self._lifecycle, request, saved))
 
-    async def join(self, request: JoinRequest) -> None:
-        """Joins a swarm, as a manager or a worker according to the join token.
+    async def join(self, request: JoinRequest) -> Sequence[str]:
+        """Joins a swarm, as a manager or a worker according to the join token; returns warnings.
 
         Raises:
             InvalidInputError: the token or an address is invalid; nothing was changed.
@@ -155,7 +155,7 @@ class SwarmNode:
         """
         from cli.swarmd.node import join as join_swarm  # noqa: PLC0415 - used once
 
-        await self._change(lambda: join_swarm.join(self._lifecycle, request))
+        return await self._change(lambda: join_swarm.join(self._lifecycle, request))
 
     async def unlock(self, key: str) -> None:
         """Unlocks this manager's keys and starts it.

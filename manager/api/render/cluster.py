@@ -27,6 +27,8 @@ def render_cluster_info(cluster: Cluster) -> Json:
         "SubnetSize": cluster.subnet_size,
         "DataPathPort": cluster.data_path_port,
         "SwarmdFeatures": list(cluster.features),
+        **({"SwarmdEncryptTraffic": True} if cluster.traffic.encrypts else {}),
+        **({"SwarmdPreferNearby": True} if cluster.traffic.prefers_nearby else {}),
     }
 
 

@@ -61,6 +61,9 @@ class CertificateRequest:
     description: NodeDescription = field(default_factory=NodeDescription)
     features: tuple[str, ...] = ()
     """What the node's release supports; 0.1.0 sends none."""
+    can_encrypt: bool = False
+    data_path_address: str = ""
+    source_addresses: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,6 +111,8 @@ class CaServer:
         return web.Response(body=root, content_type="application/x-pem-file")
 
     async def _certificate(self, request: web.Request, caller: Caller) -> web.Response:
+        from manager.cluster.traffic import admission  # noqa: PLC0415 - only for a join
+
         requested = parse(CertificateRequest, await read_json_body(request), "the request")
         issued = await self.issue(requested, caller.address)
         return json_response(
@@ -116,6 +121,7 @@ class CaServer:
                 "ClusterID": issued.cluster_id,
                 "Role": issued.role.value,
                 "Certificate": issued.certificate,
+                "Warnings": admission.warnings(self._store.state, requested, caller.address),
             }
         )
 
@@ -166,8 +172,10 @@ class CaServer:
 
         Raises:
             ForbiddenError: the node exists with another role, the token is no longer valid, or the node's release is
-                too old for a manager.
+                too old for a manager, or it cannot encrypt its traffic as the swarm does.
         """
+        from manager.cluster.traffic import admission  # noqa: PLC0415 - only for a join
+
         await self._store.up_to_date()
         if role_of_token(requested.token, ca_cluster(self._store.state).root_ca) is not role:
             raise ForbiddenError(
@@ -181,6 +189,7 @@ class CaServer:
             name = requested.description.hostname or node_id
             if reason := manager_refusal(self._store.state.cluster(), name, requested.features):
                 raise ForbiddenError(reason)
+        admission.check(self._store.state, requested)
         if node_id not in self._store.state.nodes:
             try:
                 await self._store.propose([Create(object=_new_node(node_id, role, requested))])

@@ -15,6 +15,7 @@ from manager.services.blocked_ports import BlockedPorts
 from manager.services.stacks.history import services_of
 from manager.status.problems.access import api_port_problems, credential_problems
 from manager.status.problems.addresses import AddressCheck, has_encrypted_traffic
+from manager.status.problems.clear_text import clear_text_problems
 from manager.status.problems.clocks import clock_problems
 from manager.status.problems.damage import damage_problems
 from manager.status.problems.hosts import data_path_problems, port_problems, with_stranded_services
@@ -161,6 +162,7 @@ class Survey:
             self._add(upgrade_problems(node, newest, state.cluster(), managers))
             yield
         self._add(addresses.swarm_problems())
+        self._add(clear_text_problems(state, self._now))
         self._add(narrow_path_notes(state.nodes, state.cluster()))
 
     def _check_access(self) -> Iterator[None]:

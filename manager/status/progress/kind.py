@@ -22,6 +22,7 @@ MODULES: Final = {
     "backup": "backups",
     "restore": "restores",
     "recovery": "recoveries",
+    "encryption": "encryption",
     "ca-rotation": "ca_rotations",
     "rebalance": "rebalances",
     "service-removal": "service_removals",

@@ -44,6 +44,7 @@ WAITING = {
     "stack rm": "shop",
     "stack rollback": "shop",
     "swarm ca": "--rotate",
+    "swarm update": "--encrypt-traffic",
     "volume move": "db w2",
 }
 """The arguments with which each command waits."""
@@ -108,6 +109,7 @@ ANSWERS: dict[str, Any] = {
     "POST /services/create": WRITTEN,
     "POST /services/s1/update": WRITTEN,
     "POST /swarm/update": {},
+    "POST /swarmd/traffic": {},
     "POST /swarmd/backups": {},
     "POST /swarmd/backups/check": Answer(chunks=[b'{"Done": true, "Damaged": false, "Backups": 1}\n']),
     "POST /swarmd/nodes/w1/recover": {
@@ -218,7 +220,8 @@ def test_every_waiting_command_has_a_row() -> None:
         for name, (function, *_) in COMMANDS.items()
         if f"{function.__module__}.{function.__qualname__.partition('.')[0]}" in users
     }
-    assert waiting == {*WAITING, "cluster reboot"}  # over ssh: see test_cluster_reboot.py
+    # Over ssh: see test_cluster_reboot.py and test_cluster_over_ssh.py.
+    assert waiting == {*WAITING, "cluster reboot", "cluster create", "cluster add"}
 
 
 def test_no_command_has_a_polling_loop_of_its_own() -> None:

@@ -48,6 +48,7 @@ fact missing_packages "$(for thing in $(missing_of $requirements); do package_of
 fact missing_tools "$(missing_of flock gzip tar)"
 fact has_usable_python "$usable_python"
 fact has_restic "$(! has restic || echo yes)"
+fact wireguard "$(if has_wireguard_module; then echo kernel; elif has wireguard-go; then echo program; fi)"
 fact has_haproxy "$(! has haproxy || echo yes)"
 
 release=$(readlink /opt/swarmd/current)

@@ -1,0 +1,52 @@
+"""Who is warned of clear text, and who may join a swarm that encrypts."""
+
+import pytest
+
+from common.errors import ForbiddenError
+from common.features import SUPPORTED
+from common.model.traffic import Traffic
+from manager.cluster.node_ca.server import CertificateRequest
+from manager.cluster.traffic import admission
+from manager.cluster.traffic.exposure import exposure
+from manager.status.problems.clear_text import clear_text_problems
+from tests.support.builders import ingress
+from tests.support.connectivity import described, encrypting, probing
+
+PUBLIC, PRIVATE = "64.0.0.1", "10.1.0.2"
+CASES = {
+    "a LAN": (PRIVATE, PRIVATE, PRIVATE, [PUBLIC, PRIVATE], ""),
+    "one machine": ("127.0.0.1", "127.0.0.1", "127.0.0.1", [PUBLIC], ""),
+    "a VPN": ("100.64.0.2", "100.64.0.2", "", [PUBLIC, "100.64.0.2"], ""),
+    "a rented host": (PUBLIC, PUBLIC, PUBLIC, [PUBLIC], "has a public address"),
+    "an older release": (PUBLIC, PUBLIC, "", [], "has a public address"),
+    "a private data path": (PUBLIC, PUBLIC, PRIVATE, [PUBLIC, PRIVATE], ""),
+    "a public data path": (PRIVATE, PRIVATE, PUBLIC, [PUBLIC, PRIVATE], "has a public address"),
+    "1:1 NAT": (PUBLIC, PUBLIC, PUBLIC, [PRIVATE], "is behind NAT"),
+    "a home router": (PUBLIC, PRIVATE, PRIVATE, [PRIVATE], "is behind NAT"),
+    "no address": (PRIVATE, PRIVATE, "\x1b[2J", [PRIVATE], ""),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_exposure(case):
+    observed, advertised, data_path, own, text = CASES[case]
+    assert exposure(observed=observed, advertised=advertised, data_path=data_path, own=own) == text
+
+
+@pytest.mark.parametrize(
+    ("names", "encrypts", "notes"), [("ma", False, 1), ("m", False, 0), ("ma", True, 0)]
+)
+def test_clear_text_is_a_warning_and_a_note(names, encrypts, notes):
+    nodes = (described(node, data_path_address=PUBLIC) for node in probing(names))
+    state = encrypting(Traffic(encrypts=encrypts), ingress(), *nodes)
+    assert [problem.is_note for problem in clear_text_problems(state, 0.0)] == [True] * notes
+    assert bool(admission.warnings(state, CertificateRequest(), PUBLIC)) != encrypts
+
+
+@pytest.mark.parametrize(("features", "remedy"), [((), "upgrade"), (SUPPORTED, "wireguard-go")])
+def test_a_host_that_cannot_encrypt_cannot_join(features, remedy):
+    state, request = encrypting(Traffic(encrypts=True)), CertificateRequest(features=features)
+    admission.check(encrypting(Traffic()), request)
+    admission.check(state, CertificateRequest(can_encrypt=True))
+    with pytest.raises(ForbiddenError, match=remedy):
+        admission.check(state, request)
