@@ -22,6 +22,7 @@ from integration.support.ssh_hosts import (
 MANAGERS = ("m1", "m2", "m3")
 CREATE = ("cluster", "create", *(f"--manager=root@{name}" for name in MANAGERS))
 CLUSTERS = "/run/home/.config/swarmctl/clusters"
+FIRST_ROW = "-1"
 INPUT = "add table inet test; add chain inet test in { type filter hook input priority -10; }; add rule inet test in"
 WITHOUT_WAITING = (
     "from cli.swarmctl.cluster import overlay_test; overlay_test.CONVERGE_SECONDS_MAX = 0; "
@@ -176,14 +177,24 @@ def protected_ledger(lab: SshHosts) -> ledger.Ledger:
         assert "reboot) setsid" in script, "only the stand-in for systemctl may be asked to reboot"
     image = f"{REPOSITORY}/examples/hello/build.sh | swarmctl image import - hello:1"
     lab["m1"].run("sh", "-ec", f"PATH=/usr/local/bin:$PATH; {image}; {ledger.CREATE}")
+    on(lab, "m1", "exec", "shop_ledger.1", "sh", "-c", f"echo {FIRST_ROW} >/data/rows")
     on(lab, "m1", "stack", "protect", "shop")
     url = f"http://{lab.addresses['m1']}:{ledger.PORT}"
     curl = ("curl", "-fs", "--noproxy", "*", "-m", "3")
     return ledger.Ledger(lambda path: lab.workstation.run(*curl, url + path, check=False).stdout)
 
 
+def first_restore_point(lab: SshHosts) -> str:
+    return wait_for("a point", lambda: on(lab, "m1", "stack", "rewind", "-q", "shop")).split()[0]
+
+
+def a_rewind_leaves_only_the_first_row(lab: SshHosts, point: str) -> None:
+    on(lab, "m1", "stack", "rewind", "--yes", "--at", point, "shop")
+    assert on(lab, "m1", "exec", "shop_ledger.1", "cat", "/data/rows") == FIRST_ROW
+
+
 def reboot_hands_over_a_protected_stack(lab: SshHosts) -> None:
-    client = protected_ledger(lab)
+    client, point = protected_ledger(lab), first_restore_point(lab)
     where = ("service", "ps", "-f", "desired-state=running", "--format={{.Node}}", "shop_ledger")
     source = on(lab, "m1", *where)
     lab[source].path("/run/reboot-required").touch()
@@ -193,6 +204,7 @@ def reboot_hands_over_a_protected_stack(lab: SshHosts) -> None:
     assert lab.take_starts() == [source]
     assert on(lab, "m1", *where) != source
     assert set(on(lab, "m1", "node", "ls", "--format={{.Availability}}").split()) == {"Active"}
+    a_rewind_leaves_only_the_first_row(lab, point)
 
 
 def no_token_or_key_is_in_a_command_line_or_a_log(lab: SshHosts) -> None:
@@ -226,7 +238,7 @@ def test_a_reboot_of_autolocked_managers_resumes_after_an_interrupt() -> None:
     with ssh_hosts(MANAGERS) as lab, ThreadPoolExecutor() as pool:
         output(lab.swarmctl(*CREATE))
         on(lab, "m1", "swarm", "update", "--autolock")
-        client = protected_ledger(lab)
+        client, point = protected_ledger(lab), first_restore_point(lab)
         lab.take_starts()
         availabilities = partial(on, lab, "m1", "node", "ls", "--format={{.Availability}}")
         with client.writing():
@@ -243,3 +255,4 @@ def test_a_reboot_of_autolocked_managers_resumes_after_an_interrupt() -> None:
         assert sorted(lab.take_starts()) == list(MANAGERS)
         assert set(availabilities().split()) == {"Active"}
         on(lab, "m1", "status")
+        a_rewind_leaves_only_the_first_row(lab, point)

@@ -10,6 +10,8 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from common.features import SUPPORTED
 from common.version import VERSION
 from integration.support import former_release
@@ -195,3 +197,46 @@ def test_an_upgrade_fails_no_request_and_the_stack_then_fails_over_as_drilled(tm
         order(swarm, standby.hostname, orders)
         assert standby.ctl("exec", "shop_web.1", "cat", "/data/orders").stdout == "".join(orders)
         assert configuration(standby, "shop") == configured
+
+
+@pytest.mark.exhaustive
+def test_a_backup_by_0_4_0_is_cloned_with_its_release_also_after_stack_rm(tmp_path):
+    with lab(f"swarmd-v4b{os.getpid()}", ("m1",)) as cluster:
+        manager, file = cluster["m1"], tmp_path / "shop.json"
+        manager.release = former_release.checkout(former_release.V0_4_0)
+        cluster.start()
+        cluster.form(("m1",))
+        import_image(manager)
+
+        def deploy(build):
+            command = ["sh", "-c", f"echo migration-{build} >>/data/schema"]
+            migrate = {"image": IMAGE, "command": command, "volumes": ["data:/data"]}
+            web = WEB | {
+                "environment": WEB["environment"] | {"BUILD": build},
+                "depends_on": {"migrate": {"condition": "service_completed_successfully"}},
+            }
+            file.write_text(json.dumps(STACK | {"services": {"migrate": migrate, "web": web}}))
+            (tmp_path / "site.conf").write_text(f"file-{build}\n")
+            manager.ctl("stack", "deploy", "-q", "-c", str(file), "shop")
+
+        def contents(stack):
+            script = "cat /data/schema /site.conf; echo $BUILD $PASSWORD"
+            return manager.ctl("exec", f"{stack}_web.1", "sh", "-c", script).stdout.split()
+
+        deploy("1")
+        manager.ctl("secret", "create", "key", "-", text="only for this test")
+        manager.ctl(
+            "backup", "configure", f"--repository={tmp_path}/backups", "--password-secret=key"
+        )
+        manager.ctl("backup", "now")
+        password = contents("shop")[-1]
+        former_release.switch(manager, TODAY)
+        wait_for("the feature", lambda: "rewinds" in manager.engine.get("/swarm")["SwarmdFeatures"])
+        deploy("2")
+
+        assert not manager.ctl("stack", "clone", "--from", "latest", "shop", "earlier").stderr
+        assert contents("shop") == ["migration-1", "migration-2", "file-2", "2", password]
+        manager.ctl("stack", "rm", "shop")
+        assert not manager.ctl("stack", "clone", "--from", "latest", "shop", "removed").stderr
+        for stack in ("earlier", "removed"):
+            assert contents(stack) == ["migration-1", "file-1", "1", password]
