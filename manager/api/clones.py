@@ -192,7 +192,11 @@ class Clones:
 
     def _point(self, store: ClientStore, stack: str, at: str) -> FromPoint:
         require_feature(store.state, "a clone from a restore point", REWINDS)
-        selector = Selector(at=calendar_time(store.state, at, self._clock.now()), is_for_data=True)
+        selector = Selector(
+            at=calendar_time(store.state, at, self._clock.now()),
+            # A removed stack has no current release for a point whose services are unknown.
+            is_for_data=bool(services_of(store.state, stack)),
+        )
         instant = store.unfiltered(lambda state: chosen(state, stack, selector), "the clone")
         return FromPoint(points=instant.points, period=instant.period)
 

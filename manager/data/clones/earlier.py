@@ -5,7 +5,8 @@ from dataclasses import replace
 
 from common.errors import NotFoundError
 from common.model.backup import Backup, ImageBackup
-from common.model.stack import StackPeriod
+from common.model.network import Network, NetworkSpec
+from common.model.stack import STACK_LABEL, StackPeriod
 from common.releases.latest import pending_release
 from manager.data.clones.objects import SourceRelease, release_of
 from manager.orchestrator.spec_changes import image_of
@@ -39,6 +40,12 @@ def of_period(state: State, period: StackPeriod | None) -> SourceRelease:
         completed=period.completed,
         number=period.release,
         is_earlier=True,
+        # A period has only their names, so the prefix tells them from external networks.
+        removed_networks=tuple(
+            Network(id=key, spec=NetworkSpec(name=name, labels={STACK_LABEL: period.stack}))
+            for key, name in period.networks.items()
+            if key not in state.networks and name.startswith(f"{period.stack}_")
+        ),
     )
 
 

@@ -60,6 +60,8 @@ class SourceRelease:
     """The names of the members that do not run again."""
     number: int
     is_earlier: bool = False
+    removed_networks: tuple[Network, ...] = ()
+    """The source's own networks that ``state`` lacks."""
     warnings: tuple[str, ...] = ()
 
     @property
@@ -212,7 +214,7 @@ def _originals(state: State, source: str, release: SourceRelease) -> list[Object
     An external secret or config is shared, unless only a backup still has it.
     """
     used = {key: (kind, name) for spec in release.specs for kind, key, name in objects_of(spec)}
-    own = objects_of_stack(release.state, source)
+    own = (*objects_of_stack(release.state, source), *release.removed_networks)
     found = {item.id: item for item in own if item.id in used or is_generated(item)}
     for key, (kind, name) in used.items() if release.is_earlier else ():
         if kind != "network" and key not in state.secrets and key not in state.configs:

@@ -10,6 +10,7 @@ from common.model.clone import Clone
 from common.model.rewind import RestorePoint
 from common.model.secret import Secret, SecretSpec
 from common.model.stack import STACK_LABEL, StackPeriod
+from common.model.task import NetworkAttachmentConfig
 from common.services.jobs import last_run
 from manager.data.backups.sources import LeaderSources
 from manager.data.clones import objects
@@ -140,6 +141,24 @@ async def test_a_restore_point_is_copied_on_the_node_of_its_standby(service):
         assert (volume.source.local.point_id, volume.source.data_at) == ("sync", 2)
         assert [(user.service, user.slot) for user in volume.users] == [(f"old_{service}", 1)]
         assert "shop_wal is not copied, since the restore point does not have it" in warning
+
+
+@pytest.mark.parametrize(("name", "copied"), [("shop_back", ["shop_back"]), ("proxy", [])])
+async def test_a_removed_network_is_external_only_if_it_was_not_the_stacks(shop, name, copied):
+    member = objects.release_of(shop.state, "shop").members[0]
+    template = replace(
+        member.spec.task_template, networks=(NetworkAttachmentConfig(target="gone"),)
+    )
+    member = replace(member, spec=replace(member.spec, task_template=template))
+    period = StackPeriod(
+        id="p", stack="shop", began_at=1, digest="", members=(member,), networks={"gone": name}
+    )
+    draft, release = Clone(id="c", name="old", source="shop"), of_period(shop.state, period)
+
+    capture, warnings = objects.captured(shop.state, draft, release, iter("abcdef").__next__)
+
+    assert [network.spec.name for network in capture.networks] == copied
+    assert any("external network" in warning for warning in warnings) == (not copied)
 
 
 @pytest.mark.parametrize(
