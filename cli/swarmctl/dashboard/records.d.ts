@@ -45,7 +45,12 @@ interface SwarmStatus {
   Releases?: Deploy[];
   Incidents?: Problem[];
   NodeEvents?: NodeEvent[];
-  ProtectedStacks?: { Name: string; MaxLossSeconds: number; Survival?: { Text: string } | null }[];
+  ProtectedStacks?: {
+    Name: string;
+    MaxLossSeconds: number;
+    Survival?: { Text: string } | null;
+    Rewind?: { At: number; LocksStack: boolean } | null;
+  }[];
   Clones?: { Name: string; Source: string; DataAt: number; IsRehearsal: boolean }[];
 }
 
@@ -155,6 +160,7 @@ interface Release {
   Outcome: string;
   Reason: string;
   Rollback: boolean;
+  Rewind?: { Committed: boolean };
   Previous: number;
   Services: { Name: string; ID: string; Revision: number }[];
 }

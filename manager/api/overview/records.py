@@ -17,6 +17,7 @@ from common.model.node import (
 from common.model.service import Outcome, Replicated, Service
 from common.model.task import Task, TaskState, shown_slot
 from common.model.webhook import ReleaseSummary
+from common.releases.latest import latest_release
 from common.routes.labels import plain_routes
 from common.services import revisions
 from common.services.jobs import is_per_node, is_suspended, pending_run, stack_of
@@ -186,6 +187,14 @@ def release_record(release: ReleaseSummary) -> Json:
         "Author": release.author,
         "Images": release.images,
     }
+
+
+def rewind_record(state: State, stack: str) -> Json | None:
+    """The latest release of a stack, if it has rewound the data or is about to."""
+    release = latest_release(state, stack)
+    if release is None or not (release.locks_stack or release.has_rewound):
+        return None
+    return {"At": shown_time(release.created_at), "LocksStack": release.locks_stack}
 
 
 def _condition(service: Service, problem_kinds: Sequence[str], *, is_short: bool) -> str:

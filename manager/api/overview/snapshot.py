@@ -87,6 +87,7 @@ class Summarizer:
                     "Name": name,
                     "MaxLossSeconds": stack.protection.max_loss_seconds,
                     "Survival": survey.survival.get(name),
+                    "Rewind": records.rewind_record(state, name),
                 }
                 for name, stack in state.stacks.items()
                 if stack.protection is not None

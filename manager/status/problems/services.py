@@ -10,6 +10,8 @@ from common.model.node import Availability, is_down_or_removed, node_name
 from common.model.service import Replicated, Service, UpdateState
 from common.model.task import Task, TaskState, is_known_to_run, is_serving, may_run
 from common.model.task_errors import OTHER_SERVICE
+from common.releases.latest import pending_release
+from common.services.jobs import stack_of
 from common.services.scaling import autoscale_of, wanted_replicas
 from common.text.wording import named
 from manager.cluster.reasons import swarmctl
@@ -145,10 +147,14 @@ class ServiceCheck:
             )
             yield self._problem("at-maximum", state, (reason,))
         if self._slots < desired:
-            missing = f"{desired - self._slots} of its tasks do not exist yet"
-            yield self._problem(
-                "no-tasks", state, (missing if self._slots else "it has no tasks yet",)
-            )
+            yield self._problem("no-tasks", state, (self._why_no_tasks(),))
+
+    def _why_no_tasks(self) -> str:
+        release = pending_release(self._state, stack_of(self._service))
+        if release and release.locks_stack:
+            return "it is stopped for the rewind of its stack"
+        missing = f"{self.desired - self._slots} of its tasks do not exist yet"
+        return missing if self._slots else "it has no tasks yet"
 
     def _excused_until(self, is_serving_now: bool) -> float:  # noqa: FBT001 - a callback
         """Failures on a lost node, or for lack of its data, say nothing about the service after a failover."""

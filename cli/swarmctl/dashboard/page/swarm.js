@@ -145,5 +145,8 @@ export const findService = (reference) =>
 /** @param {string[]} ids of services or nodes */
 export const problemsOf = (...ids) => (swarm.status?.Problems ?? []).filter((problem) => ids.includes(problem.ID));
 
+/** The latest release of a stack, if it is a rewind. @param {string} stack */
+export const rewindOf = (stack) => swarm.status?.ProtectedStacks?.find(({ Name }) => Name === stack)?.Rewind;
+
 /** The clone that a stack is, if it is one. @param {string} stack */
 export const cloneOf = (stack) => swarm.status?.Clones?.find((one) => one.Name === stack);

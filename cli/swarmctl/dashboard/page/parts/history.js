@@ -6,7 +6,7 @@ import { h } from "../dom.js";
 import { latency, secondsOf, sentence } from "../format.js";
 import { swarm } from "../swarm.js";
 import { href, parameter, serviceHref, setParameter } from "../urls.js";
-import { badge, dotted, empty, loaded, muted, when } from "./ui.js";
+import { badge, command, dotted, empty, loaded, muted, when } from "./ui.js";
 
 const DIFFERENCES_MAX = 10;
 const RESTORABLE = ["succeeded", "untested"];
@@ -47,7 +47,7 @@ function difference(before, after) {
 
 /**
  * @param {string} title
- * @param {Pick<Release, "Outcome" | "Current" | "CreatedAt" | "Author" | "Commit" | "Message" | "Reason"> & {ID?: string}} item
+ * @param {Pick<Release, "Outcome" | "Current" | "CreatedAt" | "Author" | "Commit" | "Message" | "Reason" | "Rewind"> & {ID?: string}} item
  * @param {Child} action
  * @param {Child} changes
  */
@@ -61,7 +61,14 @@ const entry = (title, item, action, changes) =>
       h(
         "div",
         {},
-        h("div.title", {}, h("h3", {}, title), badge(item.Outcome), item.Current && h("span.tag", {}, "current")),
+        h(
+          "div.title",
+          {},
+          h("h3", {}, title),
+          badge(item.Outcome),
+          item.Rewind?.Committed && h("span.tag", {}, "data rewound"),
+          item.Current && h("span.tag", {}, "current"),
+        ),
         h(
           "p.facts",
           {},
@@ -143,6 +150,15 @@ function releaseChanges(release, before) {
   ];
 }
 
+/** Unlike `--undo`, this command also takes back an undo. @param {string} stack @param {Release} release */
+function undoHint(stack, { Release, Rewind, Current, Outcome }) {
+  if (!(Current && Rewind?.Committed) || Outcome === "pending") return null;
+  return [
+    h("p", {}, muted("A rollback does not bring the data back. To undo the rewind while its restore point lasts:")),
+    command("stack", "rewind", "--before-release", String(Release), stack),
+  ];
+}
+
 /** @param {Rehearsed} clone */
 function rehearsalEntry({ Rehearsal, ...clone }) {
   const rows = (Rehearsal.Migrations ?? []).map(({ Service, Seconds, Check }) =>
@@ -172,7 +188,10 @@ export function stackHistory(stack, services) {
     const entries = Releases.map((release, index) => {
       const before = Releases.slice(0, index).findLast((one) => RESTORABLE.includes(one.Outcome));
       const action = release.Services.length > 0 && stackRollbackButton(stack, release.Release);
-      const card = entry(`Release ${release.Release}`, release, action, releaseChanges(release, before));
+      const card = entry(`Release ${release.Release}`, release, action, [
+        releaseChanges(release, before),
+        undoHint(stack, release),
+      ]);
       return { at: secondsOf(release.CreatedAt), card };
     });
     for (const clone of Rehearsals) {

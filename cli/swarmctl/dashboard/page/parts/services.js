@@ -2,7 +2,7 @@
 
 import { h } from "../dom.js";
 import { count, sentence } from "../format.js";
-import { currentTasksOf, swarm } from "../swarm.js";
+import { currentTasksOf, rewindOf, swarm } from "../swarm.js";
 import { href, serviceHref, withQuery } from "../urls.js";
 import { cell, legend } from "./tasks.js";
 import { badge, bar, dotted, muted, table, toneOf, when } from "./ui.js";
@@ -32,8 +32,8 @@ export function routesAndPorts(service) {
 export const stackLink = (stack) => h("a", { href: href("stacks", stack) }, stack);
 
 /** A job that is not running has the outcome of its last run. @param {Service} service */
-export function serviceBadge({ Condition, Job }) {
-  if (!Job) return badge(Condition);
+export function serviceBadge({ Condition, Job, Stack }) {
+  if (!Job) return badge(rewindOf(Stack)?.LocksStack ? "rewinding" : Condition);
   if (Condition === "running") return badge("pending", "Running");
   return badge(Condition === "idle" ? (Job.LastRun?.Outcome ?? "idle") : Condition);
 }

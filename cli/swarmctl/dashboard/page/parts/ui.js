@@ -13,7 +13,7 @@ const PAGE_ROWS = 100;
 const TONES = new Map(
   Object.entries({
     good: "healthy running ready succeeded complete current",
-    busy: "starting updating rolling-back canary pending moving draining",
+    busy: "starting updating rolling-back rewinding canary pending moving draining",
     warn: "waiting rolled-back paused unknown stale drained blocked disconnected",
     bad: "failed failing degraded unhealthy down missing",
   }).flatMap(([tone, words]) => words.split(" ").map((word) => [word, tone])),

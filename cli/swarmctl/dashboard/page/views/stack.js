@@ -10,7 +10,7 @@ import { problemCard } from "../parts/problems.js";
 import { requestsTab, serviceRequests } from "../parts/requests.js";
 import { rollout, serviceTable } from "../parts/services.js";
 import { badge, dotted, heading, notFound, section, tabs, when } from "../parts/ui.js";
-import { allServices, cloneOf, problemsOf, swarm } from "../swarm.js";
+import { allServices, cloneOf, problemsOf, rewindOf, swarm } from "../swarm.js";
 import { href } from "../urls.js";
 
 /** The manager's conditions of services, most urgent first. */
@@ -19,6 +19,7 @@ const URGENT = "degraded failing paused rolling-back canary updating starting he
 /** @param {Service[]} services */
 export function stackBadge(services) {
   if (services.some((one) => cloneOf(one.Stack)?.IsRehearsal)) return badge("rehearsal");
+  if (services.some(({ Stack }) => rewindOf(Stack)?.LocksStack)) return badge("rewinding");
   return badge(URGENT.find((condition) => services.some((one) => one.Condition === condition)) ?? "idle");
 }
 
@@ -56,6 +57,13 @@ function protection(name, services) {
   );
 }
 
+/** @param {string} name */
+function rewindLink(name) {
+  const rewind = rewindOf(name);
+  if (!rewind || rewind.LocksStack) return null;
+  return h("a", { href: href("stacks", name, "history") }, "data rewound ", when(rewind.At));
+}
+
 /** @param {Place} place @returns {View} */
 export function stack(place) {
   const services = allServices().filter((one) => one.Stack && one.Stack === place.name);
@@ -70,6 +78,7 @@ export function stack(place) {
         cloneFacts(place.name) ?? "Stack",
         count(services.length, "service"),
         count(running, "running task"),
+        rewindLink(place.name),
         protection(place.name, services),
       ],
     }),
