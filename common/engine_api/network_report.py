@@ -28,6 +28,7 @@ INGRESS: Final = "ingress"
 """In place of a transport, for a pair with an earlier release: it probes through that network."""
 _TRANSPORTS: Final = (*Transport, INGRESS)
 _MEASURED_MAX: Final = 1 << 53
+_TEXT_CHARS_MAX: Final = 64
 _RELEASED_FIELDS: Final[Mapping[type, int]] = {
     NodeRecord: 5,
     RouterRecord: 4,
@@ -50,6 +51,10 @@ class ProbedPath:
     round_trip_microseconds: int = 0
     mtu: int = 0
     """The largest packet between the hosts that has arrived. Only WireGuard may have fragmented it."""
+    relay_id: str = ""
+    """The manager through which this node sends; "" on a direct path."""
+    endpoint: str = ""
+    """The ``host:port`` to which WireGuard sends on a direct path."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,6 +105,8 @@ def path_to_json(path: ProbedPath) -> dict[str, Any]:
         "Answered": path.is_answered,
         "RoundTripMicroseconds": path.round_trip_microseconds,
         "MTU": path.mtu,
+        "RelayID": path.relay_id,
+        "Endpoint": path.endpoint,
     }
 
 
@@ -114,6 +121,8 @@ def _path(item: Mapping[str, Any]) -> ProbedPath:
         is_answered=bool(item["Answered"]),
         round_trip_microseconds=round_trip,
         mtu=mtu,
+        relay_id=str(item.get("RelayID", ""))[:_TEXT_CHARS_MAX],
+        endpoint=str(item.get("Endpoint", ""))[:_TEXT_CHARS_MAX],
     )
 
 
