@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from itertools import islice
 
+from common.model.traffic import TrafficStage
 from common.network.data_path import Transport, stand_in_text
 from common.protocol.network_records import EndpointRecord, NetworkRecord, NodeRecord, Record
 
@@ -37,6 +38,7 @@ class EffectiveRecords:
         self.records: dict[str, Record] = {}
         """The records as the data path gets them."""
         self._node_id = node_id
+        self._encrypts_all = False
         self._suspected: frozenset[str] = frozenset()
         self._serving: defaultdict[_ServiceKey, dict[str, EndpointRecord]] = defaultdict(dict)
         """The serving tasks by their record keys, as the managers sent them."""
@@ -51,6 +53,8 @@ class EffectiveRecords:
     def update(self, received: Mapping[str, Record], changed: Collection[str]) -> frozenset[str]:
         """Applies changed records; returns the keys of all effective records that differ."""
         self._peers = None
+        own = received.get(f"node/{self._node_id}")
+        self._encrypts_all = isinstance(own, NodeRecord) and own.stage >= TrafficStage.SENDING
         touched = {self._drop(key) for key in changed if key in self._served}
         present = {key: received[key] for key in changed if key in received}
         for key in changed:
@@ -96,7 +100,7 @@ class EffectiveRecords:
                 if isinstance(node, NodeRecord) and (node.unserved or node.broken_paths):
                     self._impaired[node_id] = node
                 is_news |= before != self._impaired.get(node_id)
-            is_news |= kind == "network" and bool(self._impaired)
+            is_news |= (kind == "network" or node_id == self._node_id) and bool(self._impaired)
         return is_news
 
     def _is_cut_off(self, task: EndpointRecord) -> bool:
@@ -104,7 +108,7 @@ class EffectiveRecords:
             return False
         record = self.records.get(f"network/{task.network_id}")
         is_encrypted = isinstance(record, NetworkRecord) and record.network.is_encrypted
-        transport = Transport.WIREGUARD if is_encrypted else Transport.VXLAN
+        transport = Transport.WIREGUARD if is_encrypted or self._encrypts_all else Transport.VXLAN
         return any(
             transport in end.unserved
             or task.network_id in end.unserved

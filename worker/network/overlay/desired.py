@@ -6,6 +6,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from common.model.network import OVERLAY, Network
+from common.model.traffic import TrafficStage
 from common.network.data_path import mesh_address
 from common.protocol.network_records import (
     EndpointRecord,
@@ -14,7 +15,7 @@ from common.protocol.network_records import (
     Record,
     ServiceRecord,
 )
-from worker.network.overlay.plan import gateways_of, packed_mac
+from worker.network.overlay.plan import gateways_of, packed_mac, sends_encrypted
 
 
 class EntryTable(IntEnum):
@@ -196,10 +197,11 @@ class DesiredEntries:
 
     def _underlay_address(self, node_id: str, network: Network) -> bytes:
         """The underlay address of a node as this network sees it; b"" where there is no way."""
-        place = (node_id, network.is_encrypted)
+        is_encrypted = sends_encrypted(network, self.own)
+        place = (node_id, is_encrypted)
         if place not in self._underlay_addresses:
             self._underlay_addresses[place] = self.find_underlay_address(
-                node_id, is_encrypted=network.is_encrypted
+                node_id, is_encrypted=is_encrypted
             )
         return self._underlay_addresses[place]
 
@@ -265,8 +267,10 @@ def _is_overlay(network: Network) -> bool:
     return network.spec.driver.name == OVERLAY and network.is_allocated
 
 
-def _way(node: NodeRecord | None) -> tuple[int, str, bool]:
-    return (node.number, node.address, bool(node.wireguard_key)) if node else (0, "", False)
+def _way(node: NodeRecord | None) -> tuple[int, str, bool, bool] | None:
+    if node is None:
+        return None
+    return node.number, node.address, bool(node.wireguard_key), node.stage >= TrafficStage.SENDING
 
 
 def _depends(record: Record, nodes: Collection[str], networks: Collection[str]) -> bool:

@@ -103,7 +103,8 @@ class MssClamp:
             network = endpoint.node_id in limited and self._overlays.record(endpoint.network_id)
             if not network:
                 continue
-            transport = Transport.WIREGUARD if network.is_encrypted else Transport.VXLAN
+            is_encrypted = self._overlays.is_encrypted(network)
+            transport = Transport.WIREGUARD if is_encrypted else Transport.VXLAN
             if mtu := limits.get(transport, {}).get(endpoint.node_id):
                 for address in endpoint.addresses:
                     wanted[network.id][address.partition("/")[0]] = mtu

@@ -10,6 +10,7 @@ from typing import Final
 
 from common.errors import SwarmdError, SystemFailureError, UnavailableError, os_errors
 from common.model.network import Network
+from common.model.traffic import TrafficStage
 from common.protocol.network_records import Record
 from worker.kernel.modules import load_bridge_filter
 from worker.kernel.namespaces import in_network_namespace_at, is_network_namespace
@@ -23,7 +24,7 @@ from worker.network.overlay.desired import DesiredEntries, EntryKey, EntryTable,
 from worker.network.overlay.firewall import OverlayFirewall
 from worker.network.overlay.ingress_host import ensure_link, faults
 from worker.network.overlay.ingress_rules import IngressRules, LocalTargets
-from worker.network.overlay.plan import Plan, Underlay, plan_of
+from worker.network.overlay.plan import Plan, Underlay, plan_of, sends_encrypted
 from worker.network.overlay.segment import Segment
 
 _CANNOT_CONFIGURE: Final = "cannot configure the host network"
@@ -63,6 +64,8 @@ class Overlays:
         self._last_mtu = 0
         self._applied_plans: Mapping[str, Plan] | None = None
         """The plans for which the firewall is set; None after a change of nodes or networks."""
+        self.stage: TrafficStage | None = None
+        """The last stage that the kernel had for all networks."""
         self.own_address = ""
         """The data path address if it belongs to an interface of this host, even one that is down now."""
 
@@ -70,6 +73,7 @@ class Overlays:
         """Sets the id of this node; to be called before the first ``sync``."""
         self._desired = DesiredEntries(node_id)
         self._targets, self._applied_plans = LocalTargets(node_id), None
+        self.stage = None
 
     @property
     def desired(self) -> DesiredEntries:
@@ -144,6 +148,10 @@ class Overlays:
         record = self._desired.networks.get(network_id)
         return record.network if record else None
 
+    def is_encrypted(self, network: Network) -> bool:
+        """Whether this node sends the network's traffic through WireGuard."""
+        return sends_encrypted(network, self._desired.own)
+
     def known(self) -> Collection[Network]:
         """All overlay networks that the managers have sent."""
         return [record.network for record in self._desired.networks.values()]
@@ -165,7 +173,7 @@ class Overlays:
             segment.adopt()
         if segment is None or segment.plan is None:
             record = self._desired.networks.get(network_id)
-            if record is not None and record.network.is_encrypted and self._encrypted() is None:
+            if record and self.is_encrypted(record.network) and self._encrypted() is None:
                 name = record.network.spec.name
                 text = f"network {name} is encrypted, but WireGuard is not available on this node"
                 raise UnavailableError(text, hint="install the package wireguard-go on that node")
@@ -225,6 +233,7 @@ class Overlays:
             raise NetworksError(
                 f"cannot set up {len(failures)} overlay networks: {failures[0]}", self._faults
             )
+        self.stage = self._desired.own.stage
 
     def _find(self) -> None:
         """Takes in what an earlier swarmd has left."""
@@ -295,7 +304,8 @@ class Overlays:
         own, networks = self._desired.own, self._desired.networks.values()
         probed = own.probe_port if own and own.probed_transports else 0
         if port := max((record.data_path_port for record in networks), default=probed):
-            self._firewall.set(port, [node.address for node in self._desired.nodes])
+            senders = () if own and own.stage is TrafficStage.ENCRYPTED else self._desired.nodes
+            self._firewall.set(port, [node.address for node in senders])
 
     def _leave_all_but(self, wanted: Collection[str]) -> list[str]:
         """Removes all other networks; returns the failures."""

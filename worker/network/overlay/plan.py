@@ -4,6 +4,7 @@ import ipaddress
 from dataclasses import dataclass
 
 from common.model.network import CHECKSUM_OPTION, MTU_OPTION, Network
+from common.model.traffic import TrafficStage
 from common.network.data_path import (
     VXLAN_OVERHEAD,
     WIREGUARD_OVERHEAD,
@@ -49,19 +50,25 @@ class Plan:
     """This node's address where the network carries the routing mesh."""
 
 
+def sends_encrypted(network: Network, own: NodeRecord | None) -> bool:
+    """Whether this node sends the network's traffic through WireGuard."""
+    return network.is_encrypted or (own is not None and own.stage >= TrafficStage.SENDING)
+
+
 def plan_of(record: NetworkRecord, own: NodeRecord, underlay: Underlay) -> Plan | None:
     """The wanted links; None until the managers have assigned everything that they need."""
     network = record.network
     gateways = gateways_of(network)
     if not gateways or not network.vni or not own.number:
         return None
-    local = mesh_address(own.number) if network.is_encrypted else underlay.address
+    is_encrypted = sends_encrypted(network, own)
+    local = mesh_address(own.number) if is_encrypted else underlay.address
     return Plan(
         vxlan=Vxlan(vni=network.vni, port=record.data_path_port, local=local),
-        mtu=mtu_of(network, underlay),
+        mtu=mtu_of(network, underlay, is_encrypted=is_encrypted),
         gateways=gateways,
         gateway_mac=packed_mac(gateways[0].ip),
-        is_encrypted=network.is_encrypted,
+        is_encrypted=is_encrypted,
         offloads_checksums=network.spec.driver.options.get(CHECKSUM_OPTION, "").lower() != "off",
         mesh=mesh_address(own.number) if network.spec.ingress else None,
     )
@@ -103,9 +110,9 @@ def gateways_of(network: Network) -> tuple[Interface, ...]:
     return tuple(sorted(found, key=lambda gateway: gateway.version))
 
 
-def mtu_of(network: Network, underlay: Underlay) -> int:
+def mtu_of(network: Network, underlay: Underlay, *, is_encrypted: bool) -> int:
     """What fits through the underlay; the network's option can only lower it."""
-    fits = _full_mtu(underlay, is_encrypted=network.is_encrypted)
+    fits = _full_mtu(underlay, is_encrypted=is_encrypted)
     asked = network.spec.driver.options.get(MTU_OPTION, "")
     if asked.isascii() and asked.isdecimal() and len(asked) <= MTU_DIGITS_MAX:
         fits = min(fits, int(asked))

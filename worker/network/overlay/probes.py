@@ -7,7 +7,7 @@ A transport is probed through a segment of its own, so the probes depend on no n
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final, Never
 
@@ -15,6 +15,7 @@ from common.aio.doorbell import Doorbell
 from common.engine_api.network_report import INGRESS, PATHS_MAX, ProbedPath
 from common.errors import SwarmdError, os_errors
 from common.model.node import OverlayReport
+from common.model.traffic import TrafficStage
 from common.network.data_path import Transport, mesh_address
 from common.protocol.network_records import EndpointRecord, NodeRecord, Record
 from common.system.clock import Clock
@@ -248,7 +249,10 @@ class Probes:
             return before
         probers = {name: item.prober for name, item in self._channels.items() if not item.error}
         failed = {*self._faults, *self._channels} - probers.keys()
-        return overlay_report(own, probers, failed, before)
+        return replace(
+            overlay_report(own, probers, failed, before),
+            stage=self._overlays.stage or TrafficStage.PLAIN,
+        )
 
     def _paths(self, name: str, own: NodeRecord) -> Iterator[ProbedPath]:
         prober = self._channels[name].prober
