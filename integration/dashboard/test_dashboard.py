@@ -391,7 +391,8 @@ def poisoned(value, key=""):
         return {name: poisoned(item, name) for name, item in value.items()}
     if isinstance(value, list):
         return [poisoned(item, key) for item in value]
-    is_kept = key in ("ID", "Service", "Node", "NodeID", "Via", "Actions", "Role", "Outcome")
+    references = ("ID", "Service", "Node", "NodeID", "PeerID", "RelayID")
+    is_kept = key in (*references, "Via", "Actions", "Role", "Outcome")
     return value + HOSTILE if isinstance(value, str) and not is_kept else value
 
 
@@ -417,6 +418,29 @@ def check_routes(page: Page, served: Dashboard, service: dict) -> None:
             f"https://{one}" for one in names
         ]
     expect(page.locator("figure", has_text="Latency")).to_contain_text("250 ms")
+    assert page.locator("main img, main script").count() == 0
+    assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"]
+
+
+def check_paths(page: Page, node_id: str) -> None:
+    """The node's page is open, and all nodes have hostile names."""
+
+    def with_paths(route):
+        path = {"PeerID": node_id, "Answered": True, "RoundTripMicroseconds": 61_240, "MTU": 1480}
+        paths = [
+            path | {"Transport": "wireguard", "RelayID": node_id},
+            path | {"Transport": "vxlan", "Answered": False, "Endpoint": HOSTILE},
+        ]
+        route.fulfill(json={"Nodes": [{"ID": node_id, "Paths": paths, "Problems": []}]})
+
+    rows = page.get_by_role("region", name="Network paths").locator("tbody tr")
+    expect(rows).to_contain_text(["Direct", "Direct"])
+    page.route("**/api/read/swarmd/networks/verify?*", with_paths)
+    page.reload()
+    expect(rows.first.locator("td")).to_contain_text(
+        [HOSTILE, "Relayed through m", "61.2 ms", "1480", "Yes"]
+    )
+    expect(rows.last.locator("td")).to_contain_text([HOSTILE, HOSTILE, "No answer", "1480", "No"])
     assert page.locator("main img, main script").count() == 0
     assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"]
 
@@ -504,6 +528,7 @@ def test_hostile_text_stays_text_in_every_view(
         page.reload()
         for path in ("", "services", "nodes", "jobs", "data", *tabs, *others):
             check(page, path)
+        check_paths(page, task["Node"])
         page.get_by_role("button", name="Drain").click()
         check_command(
             page.locator("dialog code").inner_text(),

@@ -44,12 +44,14 @@ class NetworkVerify:
     def __init__(self, node: SwarmNode, engine: LocalEngine, clock: Clock) -> None:
         self._node, self._engine, self._clock = node, engine, clock
 
-    async def verify(self, _: web.Request) -> web.Response:
-        """Queries all nodes that are up; the others are listed as not checked."""
+    async def verify(self, request: web.Request) -> web.Response:
+        """Queries all nodes, or the one with the ID ``node``. A node that is not up is listed as not checked."""
         manager = manager_of(self._node)
         places = asyncio.Semaphore(AT_A_TIME)
         at_first = manager.expected_records()
         nodes = sorted(manager.store.state.nodes.values(), key=lambda node: node.id)
+        if wanted := request.query.get("node"):
+            nodes = [node for node in nodes if node.id == wanted]
 
         async def one(node: Node) -> Json:
             async with places:

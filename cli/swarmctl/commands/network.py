@@ -32,7 +32,11 @@ _PATH_COLUMNS = {
     "Transport": "TRANSPORT",
     "RoundTrip": "ROUND TRIP",
     "MTU": "PATH MTU",
+    "Encrypted": "ENCRYPTED",
+    "Path": "PATH",
 }
+_ENCRYPTED = {"wireguard": "yes", "vxlan": "no"}
+"""By transport. An older node probes through the ingress network, which may be either."""
 _Subnets = dict[ipaddress.IPv4Network | ipaddress.IPv6Network, Json]
 
 
@@ -197,7 +201,11 @@ def disconnect(network: str, container: str, *, force: bool) -> None:
     current_client().post(f"/networks/{network}/disconnect", body)
 
 
-@command(FORMAT, switch("--paths", "List round-trip time and path MTU between the nodes"), NODE)
+@command(
+    FORMAT,
+    switch("--paths", "List the paths between nodes: round trip, MTU, encryption and relay"),
+    NODE,
+)
 def verify(format_: str | None, *, paths: bool) -> None:
     """Compare the networks on every node with the managers' state.
 
@@ -235,11 +243,19 @@ def _path_rows(nodes: Sequence[Json]) -> list[dict[str, str]]:
             "Transport": path["Transport"],
             "RoundTrip": _round_trip(path) if path["Answered"] else "no answer",
             "MTU": str(path["MTU"] or "-"),
+            "Encrypted": _ENCRYPTED.get(path["Transport"], "-"),
+            "Path": _direct_or_relayed(path, names),
+            "Endpoint": path.get("Endpoint", "").encode("unicode_escape").decode(),
         }
         for node in nodes
         for path in node.get("Paths", ())
     ]
     return sorted(rows, key=lambda row: [formatting.natural(row[key]) for key in ("Node", "Peer")])
+
+
+def _direct_or_relayed(path: Json, names: Mapping[str, str]) -> str:
+    relay = path.get("RelayID")
+    return f"relayed through {names.get(relay, 'a removed node')}" if relay else "direct"
 
 
 def _round_trip(path: Json) -> str:

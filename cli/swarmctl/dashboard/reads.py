@@ -42,6 +42,7 @@ READS: Final = (
     Read("/swarmd/routes/certificates"),
     Read("/swarmd/routes/logs", ("host", "service", "stack", "status", "slower-than", "tail")),
     Read("/swarmd/volumes", ("node",)),
+    Read("/swarmd/networks/verify", ("node",), 5.0, rest_factor=10),
     Read("/swarmd/backups/status"),
     Read(f"/swarmd/operations/recovery/{NAME}", ("since",), 0.5),
     Read("/swarmd/usage", shared_seconds=1.0),

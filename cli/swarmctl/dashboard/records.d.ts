@@ -366,6 +366,19 @@ interface UsageHistory {
   Errors: { Hostname: string; Error: string }[];
 }
 
+interface NetworkPath {
+  PeerID: string;
+  Transport: string;
+  Answered: boolean;
+  RoundTripMicroseconds: number;
+  MTU: number;
+  RelayID?: string;
+  Endpoint?: string;
+}
+interface NetworkCheck {
+  Nodes: { ID: string; Paths?: NetworkPath[]; Problems: { Problem: string }[] }[];
+}
+
 /** Time, task id, stream and text. */
 type LogLine = [string, string, string, string];
 

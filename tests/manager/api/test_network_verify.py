@@ -119,6 +119,14 @@ async def test_a_node_that_is_only_late_is_no_problem(swarm: ApiSwarm) -> None:
     assert (found["down"]["Checked"], found["down"]["State"]) == (False, "down")
 
 
+async def test_one_node_can_be_verified_alone(swarm: ApiSwarm) -> None:
+    await swarm.add(node("other"))
+    swarm.engine.report = expected(swarm, NODE_ID)
+    for wanted, listed in ((NODE_ID, [NODE_ID]), ("removed", [])):
+        answer = await swarm.get(f"/swarmd/networks/verify?node={wanted}")
+        assert [found["ID"] for found in answer["Nodes"]] == listed
+
+
 class Answering:
     """Every node says this, whenever it is asked."""
 

@@ -155,3 +155,31 @@ def test_a_network_without_anything_said() -> None:
     body = network_body("app", given)
     assert body["IPAM"] == {"Driver": "default", "Options": {}, "Config": []}
     assert not {"EnableIPv4", "Scope", "ConfigFrom"} & body.keys()
+
+
+@pytest.mark.parametrize(
+    ("path", "expected"),
+    [
+        ({"Transport": "vxlan"}, "no direct"),
+        ({"Transport": "ingress"}, "- direct"),
+        ({"Transport": "wireguard", "RelayID": ""}, "yes direct"),
+        ({"Transport": "wireguard", "RelayID": "id-m1"}, "yes relayed through m1"),
+        ({"Transport": "wireguard", "RelayID": "\nforged"}, "yes relayed through a removed node"),
+    ],
+)
+def test_verify_shows_the_encryption_and_relay_of_a_path(
+    api: UnixApi, run: Run, path: dict[str, str], expected: str
+) -> None:
+    nodes: list[dict[str, Any]] = [
+        {"ID": f"id-{name}", "Hostname": name, "Checked": True, "Problems": []}
+        for name in ("w1", "w2", "m1")
+    ]
+    measured = {"PeerID": "id-w2", "Answered": True, "RoundTripMicroseconds": 61_240, "MTU": 1480}
+    nodes[0]["Paths"] = [{**measured, **path, "Endpoint": "\x1b[2J"}]
+    api.answer("GET /swarmd/networks/verify", Answer(body={"Nodes": nodes}))
+    _, out, _ = run("network", "verify", "--paths")
+    assert [" ".join(line.split()) for line in out.splitlines()] == [
+        "NODE PEER TRANSPORT ROUND TRIP PATH MTU ENCRYPTED PATH",
+        f"w1 w2 {path['Transport']} 61.2ms 1480 {expected}",
+    ]
+    assert run("network", "verify", "--paths", "--format", "{{.Endpoint}}")[1] == "\\x1b[2J\n"

@@ -6,6 +6,7 @@ import { bytes, count, sentence } from "../format.js";
 import { subscribe } from "../live.js";
 import { charts, usageHistory } from "../parts/charts.js";
 import { meters, nodeBadge, nodeUsage } from "../parts/nodes.js";
+import { pathSection } from "../parts/paths.js";
 import { folded, isAboutData, isAboutRoutes, problemCard, recoverButton } from "../parts/problems.js";
 import { cell, taskTable } from "../parts/tasks.js";
 import {
@@ -120,6 +121,7 @@ export function node(place) {
         return found.length ? volumeTable(found, false) : empty("No service has a volume on this node");
       }),
     ),
+    pathSection(one),
   ];
   return { title: one.Name, content };
 }
