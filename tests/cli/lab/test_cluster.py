@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from cli.lab.cluster import Cluster
+from cli.lab.conditions import Conditions
 from cli.lab.host import Host
 from cli.lab.links import Switch
 from common.engine_client.client import ApiError
@@ -60,5 +61,5 @@ class Engine:
 
 
 def test_a_swarm_is_formed_though_managers_have_no_leader_for_a_moment() -> None:
-    host: Any = SimpleNamespace(engine=Engine(), address="10.124.0.1")
+    host: Any = SimpleNamespace(engine=Engine(), conditions=Conditions(), address="10.124.0.1")
     Cluster(Switch("x", "10.124.0.0/24"), {"m1": host}).form(("m1",))
