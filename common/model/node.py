@@ -109,6 +109,16 @@ EVENTS_KEPT = 3
 """Of a node's ``losses``, and of its ``ended_drains``."""
 OVERLAY_PEERS_MAX = 6
 """The nodes that one node probes over the overlay."""
+DISTANCES_MAX: Final = 32
+"""Of each list in ``Distances``, and therefore of the sites of a swarm."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Distances:
+    """The IDs of the nodes whose round trips call for a change of the sites."""
+
+    near: tuple[str, ...] = ()
+    far: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,6 +146,7 @@ class OverlayReport:
     """The stage that the kernel has for all networks of this node."""
     untested: tuple[str, ...] = ()
     """Between the first and the last stage: the paths that are not known to work, as ``TRANSPORT/NODE_ID``."""
+    distances: Distances = Distances()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -199,8 +210,6 @@ class NodeDescription:
     """The subnets that the host has routes to, apart from swarmd's own. New networks avoid them."""
     overlapping_bridges: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
     """The subnets of its local bridge networks that overlap one of those routes."""
-    endpoints: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
-    """What it adds to ``NodeRecord.endpoints``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -260,6 +269,10 @@ class Node(Stored):
     """The results of its host checks, by ``HostCheck.key``; written by the dispatcher. Needs ``pairs``."""
     is_outgoing_only: bool = field(default=False, metadata=NOT_IN_JSON)
     """It is behind a NAT router that forwards no connections to it; written by the leader. Needs ``mesh``."""
+    site: int = field(default=0, metadata=NOT_IN_JSON)
+    """The number that it shares with nearby nodes, or 0 if it has none; written by the leader. Needs ``mesh``."""
+    is_anchor: bool = field(default=False, metadata=NOT_IN_JSON)
+    """The distance to its site is measured to this node; written with ``site``."""
 
 
 def is_down(node: Node | None) -> bool:

@@ -46,9 +46,15 @@ class NodeRecord:
     stage: TrafficStage = TrafficStage.PLAIN
     """The swarm's stage. A node follows that of its own record."""
     endpoints: tuple[str, ...] = ()
-    """Where else its WireGuard devices may be reached."""
+    """The addresses at which its WireGuard devices may be reached, best first."""
     is_relay: bool = False
     """It forwards encrypted traffic between nodes that have no direct path."""
+    is_outgoing_only: bool = False
+    """See ``Node.is_outgoing_only``."""
+    finds_sites: bool = False
+    """The swarm prefers nearby tasks, so the node reports distances."""
+    site: int = 0
+    is_anchor: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,6 +64,15 @@ class NetworkRecord:
     network: Network
     data_path_port: int = DEFAULT_DATA_PATH_PORT
     """Of UDP, where VXLAN packets go; the cluster's, the same for all of its networks."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Locality:
+    """Load balancers prefer a service's tasks in the sites of its data, then those in their own site."""
+
+    data_sites: tuple[int, ...] = ()
+    requests_per_task: int = 0
+    """The open requests that saturate a task; 0 if the service does not say."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,6 +90,8 @@ class ServiceRecord:
     """Connections of one client go to one task as long as the tasks stay the same (label ``swarmd.balance.sticky``)."""
     ports: tuple[PortConfig, ...] = ()
     """Published in mode ingress, as allocated; only on the ingress network."""
+    locality: Locality | None = None
+    """None if all tasks get the same share."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,12 +1,15 @@
 """A packet socket: Ethernet frames of one type on one link. They bypass the host's IP firewall."""
 
 import errno
+import fcntl
 import socket
 import struct
+import time
 from collections.abc import Iterator
 
 _SOL_PACKET, _STATISTICS = 263, 6
 _COUNTS = struct.Struct("=II")
+_SIOCGSTAMPNS, _TIMESPEC = 0x8907, struct.Struct("ll")
 
 
 class Frames:
@@ -54,6 +57,12 @@ class Frames:
             except BlockingIOError:
                 return
             yield mac, payload
+
+    def waited_seconds(self) -> float:
+        """How long ago the kernel got the last received frame. It stamps frames only after the first call."""
+        stamp = fcntl.ioctl(self._socket, _SIOCGSTAMPNS, bytes(_TIMESPEC.size))
+        seconds, nanoseconds = _TIMESPEC.unpack(stamp)
+        return max(time.time() - float(seconds + nanoseconds / 1e9), 0.0)
 
     def dropped(self) -> int:
         """The frames that did not fit into the buffer since the last call."""

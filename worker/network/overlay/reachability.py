@@ -12,9 +12,10 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from common.engine_api.network_report import INGRESS
-from common.model.node import OVERLAY_PEERS_MAX, OverlayReport
+from common.model.node import OVERLAY_PEERS_MAX, Distances, OverlayReport
 from common.network.data_path import Transport
 from common.protocol.network_records import NodeRecord
+from worker.network.overlay.distances import SiteSurvey
 from worker.network.overlay.path_mtu import BASE_MTU, SMALL, MtuSearch
 from worker.network.overlay.plan import wire_overhead
 
@@ -33,6 +34,8 @@ ETHER_TYPE: Final = 0x88B5
 REQUEST, ANSWER = b"swarmd?", b"swarmd!"
 _TOKEN_BYTES: Final = 8
 HEADER_BYTES: Final = len(REQUEST) + _TOKEN_BYTES
+_HELD_BYTES, _HELD_SECONDS_MAX = 4, 3600.0
+"""After its header, an answer has the microseconds for which the request has waited in the responder."""
 
 
 def probed_peers(own: NodeRecord, nodes: Collection[NodeRecord]) -> Mapping[str, int]:
@@ -104,6 +107,7 @@ class Prober:
         self.limits: dict[str, int] = {}
         """The MTU of each path that is not known to carry packets of full size."""
         self.peers: dict[str, _Peer] = {}
+        self.survey = SiteSurvey()
         self._ids: dict[int, str] = {}
         self._due: OrderedDict[str, None] = OrderedDict()
         self._searches: dict[str, MtuSearch] = {}
@@ -145,6 +149,9 @@ class Prober:
             for _ in range(REPEATS if 0 < peer.lost <= LOST_MAX else 1):
                 self._probe(node_id)
             peer.lost += is_complete
+        for node_id in self.survey.round():
+            if node_id in self.paths:
+                self._probe(node_id)
         oldest = next(iter(self.paths), "")
         if oldest and self._round - self.paths[oldest].measured_round >= MEASURE_ROUNDS:
             self.measure(oldest)
@@ -162,15 +169,20 @@ class Prober:
             for size in search.step():
                 self._probe(node_id, size, search)
 
-    def receive(self, number: int, payload: bytes) -> None:
-        """Takes in a frame from the node with this number."""
+    def receive(self, number: int, payload: bytes, waited_seconds: float = 0.0) -> None:
+        """Takes in a frame from the node with this number, which has waited so long for this process."""
+        padding_at = HEADER_BYTES + _HELD_BYTES
         if payload.startswith(ANSWER):
             token = payload[len(ANSWER) : HEADER_BYTES]
             probe = next((sent.pop(token) for sent in self._sent if token in sent), None)
             if probe and probe.node_id in self.paths:
-                self._answered(probe)
+                held_seconds = int.from_bytes(payload[HEADER_BYTES:padding_at]) / 1e6
+                self._answered(probe, self._now() - waited_seconds, held_seconds)
         elif payload.startswith(REQUEST) and (node_id := self._ids.get(number)):
-            self._send(number, ANSWER + payload.removeprefix(REQUEST))
+            answer = ANSWER + payload[len(REQUEST) : HEADER_BYTES]
+            if self._full_mtu:  # earlier releases expect the header alone
+                answer += round(min(waited_seconds, _HELD_SECONDS_MAX) * 1e6).to_bytes(_HELD_BYTES)
+            self._send(number, answer + payload[padding_at:])
             # It may have dropped the first probes, before it knew of this node.
             if node_id in self.peers and not self.peers[node_id].has_answered:
                 self._probe(node_id)
@@ -195,19 +207,22 @@ class Prober:
         self._sent[0][token] = _Probe(node_id, self._now(), size, search)
         self._send(self.paths[node_id].number, (REQUEST + token).ljust(size, b"\0"))
 
-    def _answered(self, probe: _Probe) -> None:
+    def _answered(self, probe: _Probe, arrived_at: float, held_seconds: float) -> None:
         node_id, sent_at, size, search = probe
         path = self.paths[node_id]
         if node_id in self.peers:
             self.peers[node_id] = _Peer(has_answered=True)
         if self._full_mtu:
             path.round_trips = (*path.round_trips, self._now() - sent_at)[-ROUND_TRIPS_KEPT:]
+            self.survey.add(node_id, arrived_at - sent_at, held_seconds, arrived_at)
         if search is not None and search is self._searches.get(node_id):
             search.answered(size)
             if mtu := search.result:
                 del self._searches[node_id]
                 path.mtu = mtu
                 self._limit(node_id, mtu)
+        if self.survey.needs_samples(node_id):
+            self.measure(node_id)
 
     def _limit(self, node_id: str, mtu: int) -> None:
         if mtu < self._full_mtu:
@@ -237,7 +252,9 @@ def overlay_report(
         awaited = tuple(sorted(encrypted.peers.keys() - {*cut_off, *encrypted.answering()}))
     elif Transport.WIREGUARD in own.probed_transports and Transport.WIREGUARD not in failed:
         awaited = ()
+    measuring = probers.get(Transport.VXLAN, encrypted)
     return OverlayReport(
+        distances=measuring.survey.report() if measuring else Distances(),
         unreachable=unreachable,
         is_isolated=is_isolated,
         encrypted_unreachable=cut_off,
