@@ -158,7 +158,8 @@ class ClusterNetworks:
         """The records and their differences from the kernel's state; empty outside of a swarm."""
         if self._dataplane is None or self._probes is None:
             return NetworkReport()
-        return replace(await self._dataplane.report(), paths=self._probes.paths())
+        report, paths = await self._dataplane.report(), self._probes.paths()
+        return replace(report, paths=paths and await self._encryption.describe(paths))
 
     async def renew(self) -> None:
         """Restores the host's nftables rules if they were deleted."""
@@ -184,7 +185,7 @@ class ClusterNetworks:
 
     def _can_be(self, network: Network) -> bool:
         """Whether this node may have the network: an encrypted one only with WireGuard."""
-        return bool(self._encryption.devices) or not network.is_encrypted
+        return self._encryption.is_available or not network.is_encrypted
 
     def close(self) -> None:
         """Closes open descriptors; the kernel's state stays."""

@@ -6,6 +6,7 @@ import socket
 import struct
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from worker.kernel.net import links
 from worker.kernel.net.netlink_socket import (
@@ -20,6 +21,8 @@ from worker.kernel.net.netlink_socket import (
     u32,
 )
 
+PROGRAM = "wireguard-go"
+"""Runs a device if the kernel cannot."""
 NETLINK_GENERIC = 16
 PEERS_PER_MESSAGE = 100
 _GENL = struct.Struct("=BBH")
@@ -30,8 +33,18 @@ _IFNAME, _PRIVATE_KEY, _PUBLIC_KEY, _LISTEN_PORT, _PEERS = 2, 3, 4, 6, 8
 _PEER_PUBLIC_KEY, _PEER_FLAGS, _PEER_ENDPOINT, _PEER_KEEPALIVE, _PEER_ALLOWED = 1, 3, 4, 5, 9
 _PEER_REMOVE, _PEER_REPLACE_ALLOWED = 1, 2
 _ALLOWED_FAMILY, _ALLOWED_ADDRESS, _ALLOWED_MASK = 1, 2, 3
-_IPV4_BITS = 32
-Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+_PEER_RX_BYTES = 7
+
+
+class Endpoint(NamedTuple):
+    """Where a peer receives UDP."""
+
+    address: str
+    port: int
+
+    def __str__(self) -> str:
+        host = f"[{self.address}]" if ":" in self.address else self.address
+        return f"{host}:{self.port}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,10 +52,22 @@ class WireguardPeer:
     """The settings of a peer."""
 
     key: bytes
-    endpoint: Address
-    port: int
-    allowed: ipaddress.IPv4Address
+    endpoint: Endpoint | None
+    allowed: tuple[str, ...]
+    """IPv4 networks, with prefix lengths."""
     keepalive_seconds: int
+    is_roaming: bool = False
+    """Whether an endpoint that the device already has takes precedence."""
+
+
+@dataclass(slots=True, kw_only=True)
+class PeerState:
+    """The state of a peer."""
+
+    allowed: set[str] = field(default_factory=set)
+    endpoint: Endpoint | None = None
+    received_bytes: int = 0
+    """Of authenticated packets, including handshakes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,8 +76,8 @@ class WireguardDevice:
 
     public_key: bytes = b""
     port: int = 0
-    peers: Mapping[bytes, frozenset[str]] = field(default_factory=dict)
-    """Public key to the networks allowed, with prefix lengths."""
+    peers: Mapping[bytes, PeerState] = field(default_factory=dict)
+    """By public key."""
 
 
 def create(host: NetlinkSocket, name: str, *, namespace: int) -> None:
@@ -82,6 +107,18 @@ def family(generic: NetlinkSocket) -> int:
     if not number:
         raise OSError(errno.ENOENT, "the kernel does not support WireGuard")
     return int(struct.unpack_from("=H", number)[0])
+
+
+def kernel_has_wireguard() -> bool:
+    """Whether devices of that kind can be made; the kernel loads the module when it has one."""
+    try:
+        with NetlinkSocket(NETLINK_GENERIC) as generic:
+            family(generic)
+    except OSError as error:
+        if error.errno != errno.ENOENT:
+            raise
+        return False
+    return True
 
 
 def set_device(generic: NetlinkSocket, name: str, bodies: Sequence[bytes]) -> None:
@@ -124,31 +161,35 @@ def peers(upserts: Sequence[WireguardPeer], removals: Sequence[bytes]) -> Sequen
 def unpacked(answers: Sequence[bytes]) -> WireguardDevice:
     """Decodes a dump; a peer with many networks continues in the next message."""
     public_key, port = b"", 0
-    found: dict[bytes, set[str]] = {}
+    found: dict[bytes, PeerState] = {}
     for answer in answers:
         device = attributes(answer, _GENL.size)
         public_key = device.get(_PUBLIC_KEY, public_key)
         port = struct.unpack("=H", device[_LISTEN_PORT][:2])[0] if _LISTEN_PORT in device else port
         for item in _items(device.get(_PEERS, b"")):
             peer = attributes(item)
-            allowed = found.setdefault(peer.get(_PEER_PUBLIC_KEY, b""), set())
-            allowed.update(map(_network, _items(peer.get(_PEER_ALLOWED, b""))))
-    frozen = {key: frozenset(allowed) for key, allowed in found.items()}
-    return WireguardDevice(public_key=public_key, port=port, peers=frozen)
+            state = found.setdefault(peer.get(_PEER_PUBLIC_KEY, b""), PeerState())
+            state.allowed.update(map(_network, _items(peer.get(_PEER_ALLOWED, b""))))
+            if _PEER_ENDPOINT in peer:
+                state.endpoint = _unpacked_endpoint(peer[_PEER_ENDPOINT])
+            if _PEER_RX_BYTES in peer:
+                (state.received_bytes,) = struct.unpack("=Q", peer[_PEER_RX_BYTES])
+    return WireguardDevice(public_key=public_key, port=port, peers=found)
 
 
 def _set(peer: WireguardPeer) -> bytes:
     allowed = (
         attribute(_ALLOWED_FAMILY, struct.pack("=H", socket.AF_INET))
-        + attribute(_ALLOWED_ADDRESS, peer.allowed.packed)
-        + attribute(_ALLOWED_MASK, bytes([_IPV4_BITS]))
+        + attribute(_ALLOWED_ADDRESS, network.network_address.packed)
+        + attribute(_ALLOWED_MASK, bytes([network.prefixlen]))
+        for network in map(ipaddress.IPv4Network, peer.allowed)
     )
     return (
         attribute(_PEER_PUBLIC_KEY, peer.key)
         + u32(_PEER_FLAGS, _PEER_REPLACE_ALLOWED)
-        + attribute(_PEER_ENDPOINT, _endpoint(peer.endpoint, peer.port))
+        + (attribute(_PEER_ENDPOINT, _endpoint(peer.endpoint)) if peer.endpoint else b"")
         + attribute(_PEER_KEEPALIVE, struct.pack("=H", peer.keepalive_seconds))
-        + nested(_PEER_ALLOWED, nested(0, allowed))
+        + nested(_PEER_ALLOWED, *(nested(0, network) for network in allowed))
     )
 
 
@@ -156,14 +197,21 @@ def _remove(key: bytes) -> bytes:
     return attribute(_PEER_PUBLIC_KEY, key) + u32(_PEER_FLAGS, _PEER_REMOVE)
 
 
-def _endpoint(address: Address, port: int) -> bytes:
+def _endpoint(endpoint: Endpoint) -> bytes:
     """As struct sockaddr_in or sockaddr_in6."""
+    address, port = ipaddress.ip_address(endpoint.address), endpoint.port
     if isinstance(address, ipaddress.IPv4Address):
         return (
             struct.pack("=H", socket.AF_INET) + struct.pack("!H", port) + address.packed + bytes(8)
         )
     head = struct.pack("=H", socket.AF_INET6) + struct.pack("!HI", port, 0)
     return head + address.packed + bytes(4)
+
+
+def _unpacked_endpoint(packed: bytes) -> Endpoint:
+    (kind,) = struct.unpack_from("=H", packed)
+    address = packed[4:8] if kind == socket.AF_INET else packed[8:24]
+    return Endpoint(socket.inet_ntop(kind, address), int.from_bytes(packed[2:4]))
 
 
 def _network(item: bytes) -> str:

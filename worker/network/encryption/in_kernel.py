@@ -1,14 +1,13 @@
 """A WireGuard device of the kernel."""
 
 import errno
-import ipaddress
 import os
 
 from worker.kernel.namespaces import in_network_namespace
 from worker.kernel.net import links, wireguard
 from worker.kernel.net.netlink_socket import NetlinkSocket
 from worker.kernel.net.wireguard import WireguardDevice
-from worker.network.encryption.peers import KEEPALIVE_SECONDS, Change
+from worker.network.encryption.peers import Change
 
 
 class KernelDevice:
@@ -55,19 +54,9 @@ class KernelDevice:
         Raises:
             OSError: the kernel refused.
         """
-        upserts = [
-            wireguard.WireguardPeer(
-                key=peer.key,
-                endpoint=ipaddress.ip_address(peer.address),
-                port=peer.port,
-                allowed=peer.inside,
-                keepalive_seconds=KEEPALIVE_SECONDS,
-            )
-            for peer in change.upserts
-        ]
         own = wireguard.settings(change.private_key, change.port)
         bodies = [own] if own else []
-        bodies += wireguard.peers(upserts, change.removals)
+        bodies += wireguard.peers(change.upserts, change.removals)
         wireguard.set_device(self._socket(), self._name, bodies)
 
     def is_alive(self) -> bool:
@@ -91,15 +80,3 @@ class KernelDevice:
         if self._generic is None:
             raise OSError(errno.ENODEV, os.strerror(errno.ENODEV))
         return self._generic
-
-
-def kernel_has_wireguard() -> bool:
-    """Whether devices of that kind can be made; the kernel loads the module when it has one."""
-    try:
-        with NetlinkSocket(wireguard.NETLINK_GENERIC) as generic:
-            wireguard.family(generic)
-    except OSError as error:
-        if error.errno != errno.ENOENT:
-            raise
-        return False
-    return True

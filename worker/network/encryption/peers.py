@@ -2,32 +2,21 @@
 
 import ipaddress
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
 from common.network.data_path import mesh_address
-from common.protocol.network_records import NetworkRecord, NodeRecord, Record
-from worker.kernel.net.wireguard import WireguardDevice
+from common.protocol.network_records import NodeRecord, Record
+from worker.kernel.net.wireguard import Endpoint, PeerState, WireguardDevice, WireguardPeer
 from worker.network.encryption.keys import slot_of
+from worker.network.encryption.paths import monitored_nodes
+from worker.network.encryption.relay import alias_subnet, device_subnet
 
-PROGRAM: Final = "wireguard-go"
-"""Runs a device if the kernel cannot."""
 KEEPALIVE_SECONDS: Final = 600
 """The persistent keepalive interval. The first keepalive follows at once, so that a peer drops its session with an
 earlier device."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Peer:
-    """Another node as a WireGuard peer."""
-
-    key: bytes
-    """Public."""
-    address: str
-    """Of the underlay."""
-    port: int
-    inside: ipaddress.IPv4Address
-    """The only allowed IP address."""
+NAT_KEEPALIVE_SECONDS: Final = 10
+"""Keeps a monitored path open while swarmd is stopped. Some routers forget a mapping after 15 seconds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,7 +27,7 @@ class Change:
     """b"": unchanged."""
     port: int = 0
     """0: unchanged."""
-    upserts: tuple[Peer, ...] = ()
+    upserts: tuple[WireguardPeer, ...] = ()
     removals: tuple[bytes, ...] = ()
 
     def __bool__(self) -> bool:
@@ -46,52 +35,66 @@ class Change:
         return bool(self.private_key or self.port or self.upserts or self.removals)
 
 
-def needs_encryption(records: Mapping[str, Record]) -> bool:
-    """Whether this node has an encrypted network."""
-    return any(
-        isinstance(record, NetworkRecord) and record.network.is_encrypted
-        for record in records.values()
-    )
+def other_nodes(records: Mapping[str, Record], own: NodeRecord) -> list[NodeRecord]:
+    """The other nodes that can encrypt."""
+    return [
+        node
+        for name in sorted(name for name in records if name.startswith("node/"))
+        if isinstance(node := records[name], NodeRecord) and node.node_id != own.node_id
+        if node.number and node.wireguard_key and _is_address(node.address)
+    ]
 
 
 def peers_of(
     records: Mapping[str, Record], own: NodeRecord, slot: int, port: int
-) -> Mapping[bytes, Peer]:
-    """The other nodes that can encrypt, by public key."""
-    own_key = slot_of(own.wireguard_key, slot)
-    found: dict[bytes, Peer] = {}
-    for name in sorted(name for name in records if name.startswith("node/")):
-        node = records[name]
-        if not isinstance(node, NodeRecord) or node.node_id == own.node_id or not node.number:
+) -> Mapping[bytes, WireguardPeer]:
+    """The peers of one device, by public key."""
+    own_key, others = slot_of(own.wireguard_key, slot), other_nodes(records, own)
+    monitored = {node.number for node in monitored_nodes(own, others)} if own.stage else ()
+    found, subnet = {}, device_subnet(slot)
+    for node in others:
+        if (key := slot_of(node.wireguard_key, slot)) in (b"", own_key):
             continue
-        key = slot_of(node.wireguard_key, slot)
-        if key and key != own_key and _is_address(node.address):
-            inside = mesh_address(node.number)
-            found[key] = Peer(key=key, address=node.address, port=port, inside=inside)
+        allowed = [f"{mesh_address(node.number)}/32"]
+        if own.stage:
+            allowed.append(f"{subnet[node.number]}/32")
+        if node.is_relay:
+            allowed.append(str(alias_subnet(node.number)))
+        addresses = node.endpoints if node.stage else (node.address,)
+        is_monitored = node.number in monitored
+        found[key] = WireguardPeer(
+            key=key,
+            endpoint=Endpoint(addresses[0], port) if addresses else None,
+            allowed=tuple(allowed),
+            keepalive_seconds=NAT_KEEPALIVE_SECONDS if is_monitored else KEEPALIVE_SECONDS,
+            is_roaming=is_monitored or own.is_relay or node.is_outgoing_only,
+        )
     return found
 
 
 def change_of(
-    wanted: Mapping[bytes, Peer], present: WireguardDevice, configured: Mapping[bytes, Peer]
+    wanted: Mapping[bytes, WireguardPeer],
+    present: WireguardDevice,
+    configured: Mapping[bytes, WireguardPeer],
 ) -> Change:
     """The peers to add or update, and those to remove.
 
     WireGuard learns the endpoint of a peer from its packets: an endpoint is configured once, and again when the record
-    has another one, but not whenever the device has.
+    has another one, but not whenever the device has. A roaming peer keeps its endpoint even then.
 
     Args:
         wanted: by public key.
         present: what the device has.
         configured: the peers that this process has configured.
     """
-    upserts = tuple(
-        peer
-        for key, peer in wanted.items()
-        if configured.get(key) != peer
-        or present.peers.get(key) != frozenset((f"{peer.inside}/32",))
-    )
+    upserts = []
+    for key, peer in wanted.items():
+        state = present.peers.get(key) or PeerState()
+        if configured.get(key) != peer or state.allowed != set(peer.allowed):
+            is_kept = peer.is_roaming and state.endpoint and state.received_bytes
+            upserts.append(replace(peer, endpoint=state.endpoint) if is_kept else peer)
     return Change(
-        upserts=upserts, removals=tuple(key for key in present.peers if key not in wanted)
+        upserts=tuple(upserts), removals=tuple(key for key in present.peers if key not in wanted)
     )
 
 

@@ -18,9 +18,9 @@ from common.system.clock import Clock
 from common.system.pidfd import pidfd_open, pidfd_send_signal
 from worker.kernel.net import links
 from worker.kernel.net.netlink_socket import Message, NetlinkSocket, u32
-from worker.kernel.net.wireguard import WireguardDevice
+from worker.kernel.net.wireguard import PROGRAM, Endpoint, PeerState, WireguardDevice
 from worker.network.encryption.keys import public_of
-from worker.network.encryption.peers import KEEPALIVE_SECONDS, PROGRAM, Change
+from worker.network.encryption.peers import Change
 
 SOCKETS: Final = Path("/var/run/wireguard")
 """Fixed in the program; not by namespace, so that names are unique on the machine."""
@@ -248,13 +248,12 @@ def encode_uapi(change: Change) -> bytes:
     if change.port:
         lines.append(f"listen_port={change.port}")
     for peer in change.upserts:
-        host = f"[{peer.address}]" if ":" in peer.address else peer.address
         lines += [
             f"public_key={peer.key.hex()}",
-            f"endpoint={host}:{peer.port}",
-            f"persistent_keepalive_interval={KEEPALIVE_SECONDS}",
+            *([f"endpoint={peer.endpoint}"] if peer.endpoint else []),
+            f"persistent_keepalive_interval={peer.keepalive_seconds}",
             "replace_allowed_ips=true",
-            f"allowed_ip={peer.inside}/32",
+            *(f"allowed_ip={network}" for network in peer.allowed),
         ]
     for key in change.removals:
         lines += [f"public_key={key.hex()}", "remove=true"]
@@ -269,8 +268,8 @@ def decode_uapi(answer: bytes) -> WireguardDevice:
         ValueError: the reply is invalid.
     """
     public_key, port = b"", 0
-    peers: dict[bytes, set[str]] = {}
-    peer: set[str] = set()
+    peers: dict[bytes, PeerState] = {}
+    peer = PeerState()
     for line in answer.decode("ascii").split("\n"):
         name, _, value = line.partition("=")
         match name:
@@ -279,15 +278,19 @@ def decode_uapi(answer: bytes) -> WireguardDevice:
             case "listen_port":
                 port = int(value)
             case "public_key":
-                peer = peers.setdefault(bytes.fromhex(value), set())
+                peer = peers.setdefault(bytes.fromhex(value), PeerState())
             case "allowed_ip":
-                peer.add(value)
+                peer.allowed.add(value)
+            case "endpoint":
+                host, _, number = value.rpartition(":")
+                peer.endpoint = Endpoint(host.strip("[]"), int(number))
+            case "rx_bytes":
+                peer.received_bytes = int(value)
             case "errno" if code := abs(int(value)):
                 raise OSError(code, f"WireGuard error: {_meaning(code)}")
             case _:
                 pass
-    frozen = {key: frozenset(allowed) for key, allowed in peers.items()}
-    return WireguardDevice(public_key=public_key, port=port, peers=frozen)
+    return WireguardDevice(public_key=public_key, port=port, peers=peers)
 
 
 def _meaning(code: int) -> str:
