@@ -12,14 +12,15 @@ import struct
 import zlib
 from collections import deque
 from collections.abc import Callable, Collection, Generator, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import BinaryIO, Final, Self, assert_never
 
 from common.encoding.codec import CodecError, decode, encode, tagged
 from common.model.task import Task, TaskStatus
-from common.protocol.network_records import Record, as_saved, record_key
-from common.system.files import NEW_SUFFIX
+from common.model.traffic import TrafficStage
+from common.protocol.network_records import NodeRecord, Record, as_saved, record_key
+from common.system.files import NEW_SUFFIX, replace_durably
 
 COMPACT_RECORDS_MIN: Final = 1000
 """The file is compacted once it has this many obsolete entries, and more of them than current ones."""
@@ -75,6 +76,8 @@ class StateFile:
         self._refused: dict[str, Remembered | Forgotten] = {}
         """The latest entry of each task that could not be written."""
         self._new_file = file.with_name(file.name + NEW_SUFFIX)
+        self._encrypted = file.with_name(file.name + ".encrypted")
+        """Exists while traffic is encrypted. Unlike an entry, it outlasts a power cut and needs no free block."""
         self._live: dict[str, Remembered] = {}
         self._known: dict[str, Record] = {}
         self._unsaved: set[str] = set()
@@ -155,8 +158,23 @@ class StateFile:
             yield
 
     def records(self) -> Mapping[str, Record]:
-        """All network records."""
-        return dict(self._known)
+        """All network records. Outdated ones never turn encrypted traffic into plain."""
+        records = dict(self._known)
+        for key, record in self._known.items() if self._encrypted.exists() else ():
+            if isinstance(record, NodeRecord):
+                records[key] = replace(record, stage=max(record.stage, TrafficStage.SENDING))
+        return records
+
+    def _save_encryption(self, records: Mapping[str, Record]) -> None:
+        changed = map(records.get, self._unsaved)
+        node = next((record for record in changed if isinstance(record, NodeRecord)), None)
+        try:
+            if node and node.stage < TrafficStage.SENDING:
+                self._encrypted.unlink(missing_ok=True)
+            elif node and not self._encrypted.exists():
+                replace_durably(self._encrypted, b"")
+        except OSError as error:
+            self._on_failure(error)
 
     def note_records(self, changed: Collection[str]) -> None:
         """Notes the keys of network records that may have changed, for ``save_records``."""
@@ -164,6 +182,7 @@ class StateFile:
 
     def save_records(self, records: Mapping[str, Record]) -> Iterator[None]:
         """Saves the noted records, and yields after each. What is left is saved by the next call."""
+        self._save_encryption(records)
         for key in tuple(self._unsaved):
             record = as_saved(records.get(key))
             if record != self._known.get(key):

@@ -10,7 +10,7 @@ from dataclasses import dataclass, fields
 from itertools import islice
 
 from common.model.traffic import TrafficStage
-from common.network.data_path import Transport, stand_in_text
+from common.network.data_path import Transport, mesh_address, stand_in_text
 from common.protocol.network_records import EndpointRecord, NetworkRecord, NodeRecord, Record
 
 ASKED_TASKS_MAX = 2
@@ -86,7 +86,9 @@ class EffectiveRecords:
             node = self.records.get(f"node/{node_id}")
             if isinstance(node, NodeRecord) and node.address and node_id != self._node_id:
                 reached = islice(filter(None, tasks.values()), ASKED_TASKS_MAX)
-                found[node_id] = (node.address, *reached)
+                # Behind NAT, a router answers at the node's address, whether the node runs or not.
+                address = str(mesh_address(node.number)) if self._encrypts_all else node.address
+                found[node_id] = (address, *reached)
         self._peers = found
         return found
 

@@ -13,11 +13,14 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import lru_cache
+from pathlib import Path
 from typing import Final, Never, Protocol
 
-from common.network.data_path import stand_ins
+from common.errors import SwarmdError, SystemFailureError
+from common.network.data_path import mesh_network, stand_ins
 from common.system.clock import Clock
 from worker.balancer.rules import MESH_LINK
+from worker.kernel.namespaces import in_network_namespace_at
 from worker.kernel.net.icmp_echo import Echo
 
 ROUND_SECONDS = 0.2
@@ -34,6 +37,8 @@ ADDRESSES_KEPT_MAX = 4096
 _IPV6 = 6
 _STAND_INS: Final = stand_ins(ipaddress.IPv4Network("0.0.0.0/4"))
 """The host's addresses for tasks on the ingress network (``common.network.data_path.stand_in``)."""
+_WIREGUARD: Final = "wireguard"
+"""Stands for the devices that lead to mesh addresses."""
 _log = logging.getLogger(__name__)
 
 Peers = Mapping[str, Sequence[str]]
@@ -139,14 +144,17 @@ def _family_and_device(address: str) -> tuple[socket.AddressFamily, str]:
     """Cached: parsing an address costs as much as sending the request."""
     asked = ipaddress.ip_address(address)
     family = socket.AF_INET6 if asked.version == _IPV6 else socket.AF_INET
+    if asked in mesh_network():
+        return family, _WIREGUARD
     return family, MESH_LINK if asked in _STAND_INS else ""
 
 
 class EchoRequests:
     """Implements ``Link``: nodes are probed from the host, tasks through the host's link to the ingress network."""
 
-    def __init__(self) -> None:
-        """Opens nothing yet."""
+    def __init__(self, encrypted: Callable[[], Path | None] = lambda: None) -> None:
+        """``encrypted`` returns the namespace of the WireGuard devices."""
+        self._encrypted = encrypted
         self._sockets: dict[tuple[socket.AddressFamily, str], Echo] = {}
         self._identifier = os.getpid()
 
@@ -155,9 +163,9 @@ class EchoRequests:
         family, device = _family_and_device(address)
         try:
             if (family, device) not in self._sockets:
-                self._sockets[family, device] = Echo(family, self._identifier, device)
+                self._sockets[family, device] = self._open(family, device)
             self._sockets[family, device].ask(address)
-        except OSError as error:
+        except (OSError, SwarmdError) as error:
             _log.debug("cannot send an echo request", extra={"to": address, "reason": error})
             self._close(family, device)  # The link may have been created again.
 
@@ -171,16 +179,27 @@ class EchoRequests:
         for place in tuple(self._sockets):
             self._close(*place)
 
+    def _open(self, family: socket.AddressFamily, device: str) -> Echo:
+        if device != _WIREGUARD:
+            return Echo(family, self._identifier, device)
+        if (namespace := self._encrypted()) is None:
+            raise SystemFailureError("WireGuard is not available on this node")
+        with in_network_namespace_at(namespace):
+            return Echo(family, self._identifier, "")
+
     def _close(self, family: socket.AddressFamily, device: str) -> None:
         if (opened := self._sockets.pop((family, device), None)) is not None:
             opened.close()
 
 
 async def detect_failures(
-    peers: Callable[[], Peers], suspect: Callable[[frozenset[str]], Awaitable[None]], clock: Clock
+    peers: Callable[[], Peers],
+    suspect: Callable[[frozenset[str]], Awaitable[None]],
+    clock: Clock,
+    encrypted: Callable[[], Path | None] = lambda: None,
 ) -> Never:
     """Runs the failure detector until cancelled, and calls ``suspect`` whenever the suspected nodes change."""
-    with closing(EchoRequests()) as link:
+    with closing(EchoRequests(encrypted)) as link:
         detector = FailureDetector(link)
         reported: frozenset[str] = frozenset()
         while True:

@@ -7,6 +7,8 @@ from pathlib import Path
 from common.network.addresses import AddressPool
 from worker.network.ipam import DEFAULT_POOLS
 
+SANDBOXES = "netns"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetworkOptions:
@@ -30,7 +32,7 @@ class NetworkOptions:
     @property
     def namespaces(self) -> Path:
         """Files that stand for containers' namespaces."""
-        return self.exec_root / "netns"
+        return self.exec_root / SANDBOXES
 
     @property
     def sysctls(self) -> Path:

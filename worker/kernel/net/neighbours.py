@@ -53,12 +53,12 @@ class Entry(NamedTuple):
     value: bytes
 
 
-def add(entry: Entry) -> Message:
-    """A message that adds or replaces an entry."""
+def add(entry: Entry, *, to_bridge: bool = True) -> Message:
+    """A message that adds or replaces an entry; without ``to_bridge``, only in the device's own FDB."""
     flags = NLM_F_CREATE | NLM_F_REPLACE
     if entry.table is Table.FORWARDING:
         # Sticky: else one frame from elsewhere that names the MAC as its sender's has the bridge find it there.
-        flags_of_entry = _NTF_SELF | _NTF_MASTER | _NTF_STICKY
+        flags_of_entry = _NTF_SELF | (_NTF_MASTER | _NTF_STICKY if to_bridge else 0)
         head = _NEIGHBOUR.pack(_AF_BRIDGE, 0, 0, entry.device, _STATIC, flags_of_entry, 0)
         body = attribute(_NDA_LLADDR, entry.key) + attribute(_NDA_DST, entry.value)
         return Message(_RTM_NEWNEIGH, head + body, flags)

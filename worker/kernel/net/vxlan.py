@@ -14,6 +14,7 @@ from worker.kernel.net.links import (
     IFLA_IFNAME,
     IFLA_INFO_DATA,
     IFLA_INFO_KIND,
+    IFLA_LINK,
     IFLA_LINKINFO,
     IFLA_MASTER,
     IFLA_MTU,
@@ -48,7 +49,7 @@ _RTM_GETADDR, _RTM_NEWROUTE, _RTM_DELROUTE, _RTM_GETROUTE = 22, 24, 25, 26
 _PORT = struct.Struct("!H")
 _IFF_UP = 1
 _IFLA_INFO_SLAVE_KIND, _IFLA_INFO_SLAVE_DATA = 4, 5
-_IFLA_BRPORT_LEARNING, _IFLA_BRPORT_UNICAST_FLOOD = 8, 9
+_IFLA_BRPORT_LEARNING, _IFLA_BRPORT_UNICAST_FLOOD, _IFLA_BRPORT_ISOLATED = 8, 9, 33
 _IFLA_VXLAN_ID, _IFLA_VXLAN_LOCAL, _IFLA_VXLAN_LEARNING = 1, 4, 7
 _IFLA_VXLAN_PROXY, _IFLA_VXLAN_PORT, _IFLA_VXLAN_LOCAL6 = 11, 15, 17
 _IFLA_VXLAN_DF = 29
@@ -84,6 +85,8 @@ class Found:
     """Index of the bridge that it is a port of; 0 when it is none's."""
     mac: bytes
     vxlan: Vxlan | None = None
+    peer: int = 0
+    """The index of a veth pair's other end, in that end's namespace."""
 
 
 def create_vxlan(
@@ -139,6 +142,11 @@ def set_link(inside: NetlinkSocket, name: str, *, mtu: int = 0, master: int = 0)
     inside.run([*requests, *without_link_local(name, mtu), last])
 
 
+def set_mtu(inside: NetlinkSocket, index: int, mtu: int) -> None:
+    """Changes only the MTU of a link."""
+    inside.run([Message(RTM_NEWLINK, IFINFO.pack(0, 0, index, 0, 0) + u32(IFLA_MTU, mtu))])
+
+
 def disable_learning(inside: NetlinkSocket, name: str) -> None:
     """The bridge learns nothing from this port and floods nothing unknown to it: its tables are written by us."""
     slave = nested(
@@ -148,6 +156,8 @@ def disable_learning(inside: NetlinkSocket, name: str) -> None:
             _IFLA_INFO_SLAVE_DATA,
             attribute(_IFLA_BRPORT_LEARNING, b"\0"),
             attribute(_IFLA_BRPORT_UNICAST_FLOOD, b"\0"),
+            # No frame may pass between a plain device and an encrypted one.
+            attribute(_IFLA_BRPORT_ISOLATED, b"\1"),
         ),
     )
     inside.run([Message(RTM_NEWLINK, named(name) + slave)])
@@ -208,6 +218,7 @@ def links(inside: NetlinkSocket) -> Mapping[str, Found]:
             mtu=u32_of(link.get(IFLA_MTU)),
             is_up=bool(flags & _IFF_UP),
             master=u32_of(link.get(IFLA_MASTER)),
+            peer=u32_of(link.get(IFLA_LINK)),
             mac=link.get(IFLA_ADDRESS, b""),
             vxlan=_vxlan(attributes(info.get(IFLA_INFO_DATA, b""))) if kind == "vxlan" else None,
         )

@@ -8,6 +8,7 @@ from common.network.data_path import mesh_network
 from worker.kernel.namespaces import in_network_namespace
 from worker.kernel.net import links, neighbours, veth, vxlan
 from worker.kernel.net.netns import NetworkNamespace
+from worker.kernel.net.route_mtu import set_route_mtu
 from worker.network.attachment import Attachment, Join
 from worker.network.bridge_driver import NAME_PREFIX, link_name
 from worker.network.overlay.overlays import Overlays
@@ -63,6 +64,8 @@ class OverlayDriver:
         if plan.mesh is not None:
             index = links.index_of(inside.socket, interface)
             vxlan.add_route(inside.socket, index, mesh_network())
+        if plan.route_mtu:
+            set_route_mtu(inside.socket, links.index_of(inside.socket, interface), plan.route_mtu)
         return _attachment(join, link)
 
     async def leave(

@@ -25,9 +25,9 @@ from worker.network.overlay.ingress_packets import (
     packet_chains,
     table_commands,
 )
-from worker.network.overlay.plan import Plan
+from worker.network.overlay.plan import DEVICE, SWITCHED_DEVICE, Plan
 from worker.network.overlay.reachability import ETHER_TYPE
-from worker.network.overlay.segment import DEVICE, MESH_PORT
+from worker.network.overlay.segment import MESH_PORT
 
 FRAMES: Final = "bridge swarmd-ingress"
 _MISSING: Final = {
@@ -40,12 +40,12 @@ _log = logging.getLogger(__name__)
 
 def frame_chains(own_mac: str) -> Chains:
     """Frames pass only between a node and a task, or between nodes. The mesh uses no IPv6 and no VLAN tags."""
-    node_ports = f'{{ "{MESH_PORT}", "{DEVICE}" }}'
+    node_ports = f'{{ "{MESH_PORT}", "{DEVICE}", "{SWITCHED_DEVICE}" }}'
     entering = (
         f"ether type != {{ ip, arp, {ETHER_TYPE:#x} }} drop",
         f'iifname "{MESH_PORT}" accept',
         f"ether saddr {own_mac} drop",
-        f'iifname "{DEVICE}" {FROM} {NODE} accept',
+        f"{FROM} {NODE} iifname {node_ports} accept",
         f"{FROM} {NODE} drop",
         f"ether type ip {TO} {NODE} accept",
         f"arp operation request arp daddr ip {mesh_network()} accept",

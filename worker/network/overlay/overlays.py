@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import errno
 import ipaddress
+import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -11,7 +12,8 @@ from typing import Final
 from common.errors import SwarmdError, SystemFailureError, UnavailableError, os_errors
 from common.model.network import Network
 from common.model.traffic import TrafficStage
-from common.protocol.network_records import Record
+from common.network.data_path import mesh_address
+from common.protocol.network_records import NodeRecord, Record
 from worker.kernel.modules import load_bridge_filter
 from worker.kernel.namespaces import in_network_namespace_at, is_network_namespace
 from worker.kernel.net import vxlan
@@ -20,17 +22,21 @@ from worker.kernel.net.links import require_ipv6
 from worker.kernel.net.netlink_socket import NetlinkSocket
 from worker.kernel.nft.nftables import Netfilter
 from worker.network.bridge import DEFAULT_MTU
+from worker.network.options import SANDBOXES
 from worker.network.overlay.desired import DesiredEntries, EntryKey, EntryTable, Rows
 from worker.network.overlay.firewall import OverlayFirewall
 from worker.network.overlay.ingress_host import ensure_link, faults
 from worker.network.overlay.ingress_rules import IngressRules, LocalTargets
 from worker.network.overlay.plan import Plan, Underlay, plan_of, sends_encrypted
-from worker.network.overlay.segment import Segment
+from worker.network.overlay.resize import resize_containers, resize_pair
+from worker.network.overlay.segment import MESH_PORT, Segment
 
 _CANNOT_CONFIGURE: Final = "cannot configure the host network"
 _IPV6 = 6
 DIFFERENCES_MAX = 100
 """Reported for each network; more are counted."""
+
+log = logging.getLogger(__name__)
 
 
 class Overlays:
@@ -64,6 +70,7 @@ class Overlays:
         self._last_mtu = 0
         self._applied_plans: Mapping[str, Plan] | None = None
         """The plans for which the firewall is set; None after a change of nodes or networks."""
+        self._firewall_stage: TrafficStage | None = None
         self.stage: TrafficStage | None = None
         """The last stage that the kernel had for all networks."""
         self.own_address = ""
@@ -208,14 +215,39 @@ class Overlays:
             self._host = None
 
     async def _reconcile(self) -> None:
-        if self._desired.own is None:  # Without records everything stays as it is.
+        if (own := self._desired.own) is None:  # Without records everything stays as it is.
             return
+        applied: set[str] = set()
+        try:
+            await self._apply(applied)
+        except Exception:
+            self._conclude(own, applied)
+            raise
+        self._conclude(own, applied)
+
+    def _conclude(self, own: NodeRecord, applied: Collection[str]) -> None:
+        """Keeps the networks that have failed from sending in clear, and notes the stage once all have it."""
+        is_complete = True
+        for network_id, segment in self._segments.items():
+            if network_id in applied and segment.plan:
+                is_complete &= segment.has_receiver or not segment.plan.receiver
+                continue
+            is_complete &= network_id not in self._desired.networks
+            if own.stage >= TrafficStage.SENDING and is_network_namespace(segment.path):
+                segment.remove_plain_device(mesh_address(own.number))
+        if self._firewall_stage is own.stage and (
+            is_complete or own.stage is TrafficStage.ENCRYPTED
+        ):
+            self.stage = own.stage
+
+    async def _apply(self, applied: set[str]) -> None:
+        """Adds each network that has succeeded to ``applied``."""
         plans = self._applied_plans
         if plans is None:
             with os_errors(_CANNOT_CONFIGURE):
                 self._find()
                 plans = self._plans()
-                self._set_firewall()
+                self._set_firewall(plans.values())
             if plans:
                 await load_bridge_filter()
             self._applied_plans = plans
@@ -225,6 +257,7 @@ class Overlays:
             try:
                 if self._can_be(plan):
                     await self._have(network_id, plan)
+                    applied.add(network_id)
             except (OSError, SwarmdError) as error:
                 self._faults[network_id] = str(error)
                 failures.append(f"network {network_id}: {error}")
@@ -233,7 +266,6 @@ class Overlays:
             raise NetworksError(
                 f"cannot set up {len(failures)} overlay networks: {failures[0]}", self._faults
             )
-        self.stage = self._desired.own.stage
 
     def _find(self) -> None:
         """Takes in what an earlier swarmd has left."""
@@ -276,7 +308,11 @@ class Overlays:
         segment = self._segments.get(network_id)
         if segment is None:
             segment = self._segments[network_id] = Segment(self._directory / network_id)
+        rows = self._desired.rows[network_id]
         needs_check = segment.plan != plan or segment.needs_check
+        # A container that starts during a switch gets the route of its return path after it has joined.
+        if segment.plan != plan or (plan.route_mtu and plan.mesh and rows.touched()):
+            self._resize(segment, plan)
         if needs_check:
             segment.plan = None
             segment.require_check()  # until ``program``, so that a failure before it is retried
@@ -286,26 +322,42 @@ class Overlays:
                 raise SystemFailureError(explained(error, plan.vxlan)) from error
         if plan.mesh is not None:
             rules = self._ingress_rules.get(network_id)
-            if rules is None or rules.plan != plan:
+            if rules is None or (rules.plan.mesh, rules.plan.gateways) != (
+                plan.mesh,
+                plan.gateways,
+            ):
                 rules = self._ingress_rules[network_id] = IngressRules(plan)
             await rules.sync(segment.netfilter, self._targets.of(network_id), check=needs_check)
-        await segment.program(self._desired.rows[network_id])
+        if plan.receiver and not segment.has_receiver:
+            try:
+                with self._underlay_socket(is_encrypted=not plan.is_encrypted) as underlay:
+                    segment.shape_receiver(plan, underlay)
+            except (OSError, SwarmdError) as error:
+                # The network still works. The stage is not reported, so the switch is taken back.
+                log.warning("cannot switch the encryption of network %s: %s", network_id, error)
+        await segment.program(rows)
+
+    def _resize(self, segment: Segment, plan: Plan) -> None:
+        resize_containers(segment.inside, self._directory.with_name(SANDBOXES), plan)
+        if plan.mesh and (port := vxlan.links(segment.inside).get(MESH_PORT)):
+            resize_pair(segment.inside, port, self._host_socket(), plan)
 
     def shape(self, segment: Segment, plan: Plan) -> None:
         """Creates or updates the links of a segment, on the underlay that its plan needs."""
-        if plan.is_encrypted:
-            with self._encrypted_socket() as underlay:
-                segment.shape(plan, underlay)
-        else:
-            segment.shape(plan, self._host_socket())
+        with self._underlay_socket(is_encrypted=plan.is_encrypted) as underlay:
+            segment.shape(plan, underlay)
         ensure_link(segment, plan, self._host_socket())
 
-    def _set_firewall(self) -> None:
+    def _set_firewall(self, plans: Collection[Plan]) -> None:
         own, networks = self._desired.own, self._desired.networks.values()
         probed = own.probe_port if own and own.probed_transports else 0
+        stage = own.stage if own else TrafficStage.PLAIN
         if port := max((record.data_path_port for record in networks), default=probed):
-            senders = () if own and own.stage is TrafficStage.ENCRYPTED else self._desired.nodes
-            self._firewall.set(port, [node.address for node in senders])
+            senders = () if stage is TrafficStage.ENCRYPTED else self._desired.nodes
+            mtus = (plan.route_mtu or plan.mtu for plan in plans if plan.mesh)
+            mtu = min(mtus, default=0) if stage >= TrafficStage.ACCEPTING else 0
+            self._firewall.set(port, [node.address for node in senders], mtu)
+        self._firewall_stage = stage
 
     def _leave_all_but(self, wanted: Collection[str]) -> list[str]:
         """Removes all other networks; returns the failures."""
@@ -332,7 +384,11 @@ class Overlays:
             self._host = NetlinkSocket()
         return self._host
 
-    def _encrypted_socket(self) -> NetlinkSocket:
+    def _underlay_socket(
+        self, *, is_encrypted: bool
+    ) -> contextlib.AbstractContextManager[NetlinkSocket]:
+        if not is_encrypted:
+            return contextlib.nullcontext(self._host_socket())
         path = self._encrypted()
         if path is None:
             raise SystemFailureError("WireGuard is not available on this node")

@@ -1,7 +1,7 @@
 """Pure: the wanted links of an overlay network on this host."""
 
 import ipaddress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from common.model.network import CHECKSUM_OPTION, MTU_OPTION, Network
 from common.model.traffic import TrafficStage
@@ -23,6 +23,8 @@ MTU_DIGITS_MAX = 9
 """Of the MTU option; larger values would have no effect."""
 PROBE_VNI = 0
 """No network can have it."""
+DEVICE, SWITCHED_DEVICE = DEVICES = "vx0", "vx1"
+"""The VXLAN device that a network's own options ask for, and the one that the swarm's encryption adds."""
 _IPV6 = 6
 
 
@@ -48,6 +50,17 @@ class Plan:
     offloads_checksums: bool = True
     mesh: ipaddress.IPv4Address | None = None
     """This node's address where the network carries the routing mesh."""
+    device: str = DEVICE
+    """The name of ``vxlan``, the device that sends."""
+    receiver: Vxlan | None = None
+    """During a switch: the device of the other transport. It has no entries, so it sends nothing."""
+    route_mtu: int = 0
+    """During a switch: the size of sent packets, which fits both transports."""
+
+    @property
+    def other_device(self) -> str:
+        """The name of ``receiver``."""
+        return SWITCHED_DEVICE if self.device == DEVICE else DEVICE
 
 
 def sends_encrypted(network: Network, own: NodeRecord | None) -> bool:
@@ -63,7 +76,7 @@ def plan_of(record: NetworkRecord, own: NodeRecord, underlay: Underlay) -> Plan 
         return None
     is_encrypted = sends_encrypted(network, own)
     local = mesh_address(own.number) if is_encrypted else underlay.address
-    return Plan(
+    plan = Plan(
         vxlan=Vxlan(vni=network.vni, port=record.data_path_port, local=local),
         mtu=mtu_of(network, underlay, is_encrypted=is_encrypted),
         gateways=gateways,
@@ -71,6 +84,16 @@ def plan_of(record: NetworkRecord, own: NodeRecord, underlay: Underlay) -> Plan 
         is_encrypted=is_encrypted,
         offloads_checksums=network.spec.driver.options.get(CHECKSUM_OPTION, "").lower() != "off",
         mesh=mesh_address(own.number) if network.spec.ingress else None,
+        device=DEVICE if is_encrypted == network.is_encrypted else SWITCHED_DEVICE,
+    )
+    if network.is_encrypted or own.stage not in (TrafficStage.ACCEPTING, TrafficStage.SENDING):
+        return plan
+    other = underlay.address if is_encrypted else mesh_address(own.number)
+    return replace(
+        plan,
+        receiver=replace(plan.vxlan, local=other),
+        mtu=mtu_of(network, underlay, is_encrypted=False),
+        route_mtu=mtu_of(network, underlay, is_encrypted=True),
     )
 
 

@@ -9,7 +9,7 @@ import logging
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Final, Never
+from typing import TYPE_CHECKING, Final, Never
 
 from common.aio.doorbell import Doorbell
 from common.engine_api.network_report import INGRESS, PATHS_MAX, ProbedPath
@@ -36,10 +36,15 @@ from worker.network.overlay.reachability import (
 )
 from worker.network.overlay.segment import BRIDGE, Segment
 
+if TYPE_CHECKING:
+    from worker.network.overlay.path_check import PathCheck
+
 ROUND_SECONDS: Final = 1.0
 STEP_SECONDS: Final = 0.2
 RETRY_SECONDS: Final = 5.0
 FRAMES_PER_ROUND_MAX: Final = 2048
+UNTESTED_MAX: Final = 64
+"""Reported for each transport."""
 
 log = logging.getLogger(__name__)
 
@@ -55,12 +60,17 @@ def _segments(exec_root: Path) -> Mapping[str, Segment]:
     return {transport: Segment(exec_root / f"probes-{transport}") for transport in Transport}
 
 
+def _is_switching(own: NodeRecord) -> bool:
+    return TrafficStage.PLAIN < own.stage < TrafficStage.ENCRYPTED
+
+
 class Channel:
     """A prober on a packet socket. It answers at once, so that other nodes measure their round trip."""
 
     def __init__(self, frames: Frames, mtu: int, clock: Clock, wake: Callable[[], None]) -> None:
         self._frames, self._bytes_max, self._wake = frames, mtu or HEADER_BYTES, wake
         self.prober = Prober(self._send, clock.monotonic, mtu)
+        self.check: PathCheck | None = None
         self.rows = Rows()
         self.error: OSError | None = None
         """Why the socket is useless."""
@@ -75,6 +85,12 @@ class Channel:
             self._loop.add_reader(self._frames, self._read)
         self._budget = FRAMES_PER_ROUND_MAX
         self.prober.round(is_complete=is_complete)
+
+    def step(self) -> None:
+        """Sends the next probes of the measurements and of the check."""
+        self.prober.step()
+        for number, payload in self.check.step() if self.check else ():
+            self._send(number, payload)
 
     def close(self) -> None:
         """Closes the socket."""
@@ -94,6 +110,8 @@ class Channel:
                 self._budget -= 1
                 if len(payload) <= self._bytes_max:  # a task would not get a larger one either
                     self.prober.receive(int.from_bytes(mac[-2:]), payload)
+                if self.check:
+                    self.check.receive(payload)
         except OSError as error:
             self.error = error
         if not self._budget:
@@ -152,21 +170,26 @@ class Probes:
                 has_failed = self._faults or any(item.error for item in self._channels.values())
                 if has_failed and now >= self._retry_at:
                     await self._reconcile()
-                if now >= round_at:
+                if is_round := now >= round_at:
                     round_at = now + ROUND_SECONDS
                     for channel in self._channels.values():
                         channel.round()
-                    if (current := self._report(reported)) != reported:
-                        found = {key: value for key, value in asdict(current).items() if value}
-                        log.info(
-                            "overlay probes: %s", "changed" if found else "no faults", extra=found
-                        )
-                        report(reported := current)
-                busy = [item.prober for item in self._channels.values() if item.prober.is_measuring]
+                # Each report is a write to the store, so only the end of a stage is reported out of turn.
+                is_awaited = reported.untested or self._overlays.stage not in (None, reported.stage)
+                is_due = is_round or (is_awaited and not self._untested())
+                if is_due and (current := self._report(reported)) != reported:
+                    found = {key: value for key, value in asdict(current).items() if value}
+                    log.info("overlay probes: %s", "changed" if found else "no faults", extra=found)
+                    report(reported := current)
+                busy = [
+                    item
+                    for item in self._channels.values()
+                    if item.prober.is_measuring or item.check
+                ]
                 if busy and now >= step_at:
                     step_at = now + STEP_SECONDS
-                    for prober in busy:
-                        prober.step()
+                    for channel in busy:
+                        channel.step()
                 await self._apply_limits()
             await self._work.wait((min(round_at, step_at) if busy else round_at) - now)
 
@@ -202,6 +225,14 @@ class Probes:
                     self._channels.pop(name).close()
         if faults and faults != self._faults:
             log.warning("cannot probe the overlay", extra={"errors": faults})
+        for name, channel in self._channels.items():
+            if self._own is None or self._own.stage is not own.stage:
+                channel.check = None
+            if _is_switching(own):
+                from worker.network.overlay.path_check import PathCheck  # noqa: PLC0415
+
+                channel.check = channel.check or PathCheck()
+                channel.check.follow(wanted[name][0])
         self._own, self._faults = own, faults
         self._retry_at = self._clock.monotonic() + RETRY_SECONDS
 
@@ -249,10 +280,23 @@ class Probes:
             return before
         probers = {name: item.prober for name, item in self._channels.items() if not item.error}
         failed = {*self._faults, *self._channels} - probers.keys()
-        return replace(
-            overlay_report(own, probers, failed, before),
-            stage=self._overlays.stage or TrafficStage.PLAIN,
-        )
+        # The overlays get each stage first, while the checks are still those of the stage before.
+        stage = own.stage if self._overlays.stage is own.stage else before.stage
+        report = overlay_report(own, probers, failed, before)
+        return replace(report, stage=stage, untested=self._untested())
+
+    def _untested(self) -> tuple[str, ...]:
+        if self._own is None or not _is_switching(self._own):
+            return ()
+        others = {node.node_id for node in self._overlays.desired.nodes} - {self._own.node_id}
+        paths: list[str] = []
+        for name in Transport:
+            channel = self._channels.get(name)
+            answered = (
+                channel.check.answered if channel and channel.check and not channel.error else set()
+            )
+            paths += (f"{name}/{node_id}" for node_id in sorted(others - answered)[:UNTESTED_MAX])
+        return tuple(paths)
 
     def _paths(self, name: str, own: NodeRecord) -> Iterator[ProbedPath]:
         prober = self._channels[name].prober

@@ -18,10 +18,10 @@ from worker.kernel.net.neighbours import Entry, Table
 from worker.kernel.net.netlink_socket import BATCH_MAX, Message, NetlinkSocket
 from worker.kernel.nft.nftables import Netfilter
 from worker.network.overlay.desired import EntryKey, EntryTable, Rows
-from worker.network.overlay.plan import Plan
+from worker.network.overlay.plan import DEVICE, DEVICES, SWITCHED_DEVICE, Plan
 
-BRIDGE, DEVICE, MESH_PORT = "ob0", "vx0", "mesh0"
-_OWN_LINKS = frozenset((BRIDGE, DEVICE, MESH_PORT))
+BRIDGE, MESH_PORT = "ob0", "mesh0"
+_OWN_LINKS = frozenset((BRIDGE, *DEVICES, MESH_PORT))
 _SETTINGS = Path("/proc/sys/net")
 SETTINGS = {
     "ipv4/conf/all/rp_filter": "0",
@@ -40,6 +40,8 @@ class Segment:
         self.path = path
         self.plan: Plan | None = None
         """The links as they are in the kernel."""
+        self.has_receiver = False
+        self._sender = DEVICE
         self._namespace = -1
         self._inside: NetlinkSocket | None = None
         self._netfilter: Netfilter | None = None
@@ -98,7 +100,7 @@ class Segment:
     def adopt(self) -> None:
         """Takes over the links of an earlier swarmd, until the records are known."""
         present = vxlan.links(self.inside)
-        bridge, device = present.get(BRIDGE), present.get(DEVICE)
+        bridge, device = present.get(BRIDGE), present.get(SWITCHED_DEVICE) or present.get(DEVICE)
         if bridge is None or device is None or device.vxlan is None:
             return
         gateways = sorted(
@@ -114,7 +116,7 @@ class Segment:
         )
 
     def shape(self, plan: Plan, underlay: NetlinkSocket) -> None:
-        """Creates or updates the links.
+        """Creates or updates the links, apart from the receiver.
 
         Raises:
             OSError: the kernel refused.
@@ -125,28 +127,47 @@ class Segment:
             mac = plan.gateway_mac.hex(":")
             links.create_bridge(self.inside, BRIDGE, mac=mac, mtu=plan.mtu, snooping=False)
             self._has = None
-        device = present.get(DEVICE)
-        if device is not None and device.vxlan != plan.vxlan:
-            links.delete(self.inside, device.index)
-            device = None
-        if device is None:
-            vxlan.create_vxlan(underlay, DEVICE, plan.vxlan, mtu=plan.mtu, namespace=self.namespace)
-            self._has = None
+        if plan.receiver is None and plan.other_device in present:
+            links.delete(self.inside, plan.other_device)
+        self._sender, self.has_receiver = plan.device, False
+        self._shape_device(plan.device, plan.vxlan, plan, underlay)
         present = vxlan.links(self.inside)
         self._indexes = {name: link.index for name, link in present.items()}
         self._set_up(plan, present)
         self.plan = plan
 
+    def shape_receiver(self, plan: Plan, underlay: NetlinkSocket) -> None:
+        """Creates or updates the device that only receives."""
+        if plan.receiver is not None:
+            self._shape_device(plan.other_device, plan.receiver, plan, underlay)
+            self.has_receiver = True
+
+    def _shape_device(
+        self, name: str, wanted: vxlan.Vxlan, plan: Plan, underlay: NetlinkSocket
+    ) -> None:
+        present = vxlan.links(self.inside)
+        bridge, device = present[BRIDGE], present.get(name)
+        if device is not None and device.vxlan != wanted:
+            links.delete(self.inside, device.index)
+            device = None
+        if device is None:
+            vxlan.create_vxlan(underlay, name, wanted, mtu=plan.mtu, namespace=self.namespace)
+        if (
+            not device
+            or device.master != bridge.index
+            or not device.is_up
+            or device.mtu != plan.mtu
+        ):
+            vxlan.set_link(self.inside, name, mtu=plan.mtu, master=bridge.index)
+            self._has = None
+        vxlan.disable_learning(self.inside, name)
+        if offloads_checksums(self.namespace, name) != plan.offloads_checksums:
+            set_checksum_offload(self.namespace, name, on=plan.offloads_checksums)
+
     def _set_up(self, plan: Plan, present: Mapping[str, vxlan.Found]) -> None:
-        bridge, device = present[BRIDGE], present[DEVICE]
+        bridge = present[BRIDGE]
         if not present["lo"].is_up:
             vxlan.set_link(self.inside, "lo")
-        if device.master != bridge.index or not device.is_up or device.mtu != plan.mtu:
-            vxlan.set_link(self.inside, DEVICE, mtu=plan.mtu, master=bridge.index)
-            self._has = None
-        vxlan.disable_learning(self.inside, DEVICE)
-        if offloads_checksums(self.namespace, DEVICE) != plan.offloads_checksums:
-            set_checksum_offload(self.namespace, DEVICE, on=plan.offloads_checksums)
         if not bridge.is_up or bridge.mtu != plan.mtu:
             vxlan.set_link(self.inside, BRIDGE, mtu=plan.mtu)
             self._has = None
@@ -162,6 +183,9 @@ class Segment:
             OSError: the kernel refused some; the rest is done, and the kernel is in doubt.
         """
         touched = rows.touched()
+        former = (
+            self._indexes.get(self.plan.other_device) if self.plan and self.needs_check else None
+        )
         if self._has is None:
             self._has, touched = await self.compare(rows)
         has = self._has
@@ -174,7 +198,12 @@ class Segment:
         try:
             # Deletions first: the entry of a MAC address may belong to an address that has moved.
             await self._run([m for slot in goes for m in self._remove(slot)])
-            await self._run([neighbours.add(self._entry(slot, comes[slot])) for slot in comes])
+            entries = [self._entry(slot, value) for slot, value in comes.items()]
+            if former:  # The device must know a MAC address before the bridge turns to it.
+                await self._run([neighbours.add(entry, to_bridge=False) for entry in entries])
+            await self._run([neighbours.add(entry) for entry in entries])
+            if former:
+                await self._clear(former)
         except BaseException:
             self._has = None
             raise
@@ -187,10 +216,22 @@ class Segment:
         self, rows: Rows
     ) -> tuple[dict[EntryKey, bytes], Mapping[EntryKey, bytes | None]]:
         """Reads the kernel's tables; returns their entries, and those to write or (None) delete."""
-        with in_network_namespace(self.namespace):
-            asking = NetlinkSocket()
-        with asking:
+        with self._new_socket() as asking:
             return await asyncio.to_thread(self._compare, asking, rows)
+
+    async def _clear(self, device: int) -> None:
+        with self._new_socket() as asking:
+            entries = await asyncio.to_thread(neighbours.look, asking)
+        removals = (
+            neighbours.remove(entry.table, device, entry.key)
+            for entry in entries
+            if entry.device == device
+        )
+        await self._run([request for removal in removals for request in removal])
+
+    def _new_socket(self) -> NetlinkSocket:
+        with in_network_namespace(self.namespace):
+            return NetlinkSocket()
 
     def _compare(
         self, asking: NetlinkSocket, rows: Rows
@@ -199,7 +240,7 @@ class Segment:
         return has, difference(rows.all(), has)
 
     def _look(self, asking: NetlinkSocket) -> dict[EntryKey, bytes]:
-        device, bridge = self._indexes[DEVICE], self._indexes[BRIDGE]
+        device, bridge = self._indexes[self._sender], self._indexes[BRIDGE]
         places = {
             (Table.FORWARDING, device): EntryTable.FORWARDING,
             (Table.NEIGHBOURS, device): EntryTable.ANSWERS,
@@ -214,12 +255,14 @@ class Segment:
     def faults(self) -> Iterator[str]:
         """Differences between the links and the plan, as text."""
         plan, present = self.plan, vxlan.links(self.inside)
-        bridge, device = present.get(BRIDGE), present.get(DEVICE)
+        bridge, device = present.get(BRIDGE), present.get(self._sender)
         if plan is None or bridge is None or device is None:
             yield "a link is missing"
             return
         if device.vxlan != plan.vxlan or device.master != bridge.index:
             yield "the VXLAN device is misconfigured"
+        if plan.receiver and not self.has_receiver:
+            yield "the VXLAN device for the switch of encryption is missing"
         if not device.is_up or not bridge.is_up:
             yield "a link is down"
         if {device.mtu, bridge.mtu} != {plan.mtu}:
@@ -235,8 +278,16 @@ class Segment:
 
     def cut_off(self) -> None:
         """Disconnects the segment from other hosts."""
-        links.delete(self.inside, DEVICE)
+        for name in DEVICES:
+            links.delete(self.inside, name)
         self.plan = None
+
+    def remove_plain_device(self, mesh: vxlan.Address) -> None:
+        """Deletes the VXLAN device that does not send from this mesh address."""
+        device = vxlan.links(self.inside).get(DEVICE)
+        if device and device.vxlan and device.vxlan.local != mesh:
+            links.delete(self.inside, DEVICE)
+            self.require_check()
 
     def remove(self) -> None:
         """Removes the segment with everything in it.
@@ -264,7 +315,7 @@ class Segment:
 
     def _place(self, place: EntryTable) -> tuple[Table, int]:
         table = Table.FORWARDING if place is EntryTable.FORWARDING else Table.NEIGHBOURS
-        return table, self._indexes[BRIDGE if place is EntryTable.BRIDGE else DEVICE]
+        return table, self._indexes[BRIDGE if place is EntryTable.BRIDGE else self._sender]
 
     def _open(self) -> None:
         if not is_network_namespace(self.path):
