@@ -109,7 +109,9 @@ class Channel:
             for mac, payload in self._frames.receive(self._budget, self._bytes_max + 1):
                 self._budget -= 1
                 if len(payload) <= self._bytes_max:  # a task would not get a larger one either
-                    self.prober.receive(int.from_bytes(mac[-2:]), payload)
+                    self.prober.receive(
+                        int.from_bytes(mac[-2:]), payload, self._frames.waited_seconds()
+                    )
                 if self.check:
                     self.check.receive(payload)
         except OSError as error:
@@ -141,11 +143,15 @@ class Probes:
             for key in changed:
                 # Traffic is about to begin, or to take another path.
                 if isinstance(record := records.get(key), EndpointRecord | NodeRecord):
-                    for channel in self._channels.values():
-                        channel.prober.measure(record.node_id)
-                        self._work.ring()
+                    self.measure(record.node_id)
             self._clamp.update(records, changed)
             await self._apply_limits()
+
+    def measure(self, node_id: str) -> None:
+        """Has the paths to a node measured out of turn."""
+        for channel in self._channels.values():
+            channel.prober.measure(node_id)
+            self._work.ring()
 
     async def check(self) -> None:
         """Follows a change of the host's link, and reverts changes by other programs."""
@@ -179,6 +185,7 @@ class Probes:
                 is_due = is_round or (is_awaited and not self._untested())
                 if is_due and (current := self._report(reported)) != reported:
                     found = {key: value for key, value in asdict(current).items() if value}
+                    found.pop("distances", None)
                     log.info("overlay probes: %s", "changed" if found else "no faults", extra=found)
                     report(reported := current)
                 busy = [
@@ -216,7 +223,9 @@ class Probes:
         for name in (*Transport, INGRESS):
             try:
                 if name in wanted:
-                    (await self._open(name, own, changed)).prober.follow(*wanted[name])
+                    prober = (await self._open(name, own, changed)).prober
+                    prober.follow(*wanted[name])
+                    prober.survey.follow(own, desired.nodes, prober.peers)
                 else:
                     self._remove(name)
             except (OSError, SwarmdError) as error:
