@@ -10,10 +10,12 @@ import json
 import logging
 import math
 import resource
+import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from enum import Enum
+from functools import partial
 from typing import Any, Final, Self
 
 from aiohttp import web
@@ -135,12 +137,13 @@ class ClusterListener:
         vouch: Vouch | None = None,
         clock: Clock | None = None,
         may_be_missing: bool = False,
+        bind: Callable[[str], socket.socket] | None = None,
     ) -> None:
         """``address`` is ``host:port``; ``context`` is called for each connection.
 
-        With ``may_be_missing`` the host need not have the address yet.
+        With ``may_be_missing`` the host need not have the address yet. ``bind`` is for another namespace.
         """
-        self._may_be_missing = may_be_missing
+        self._bind = bind or partial(bound_tcp, may_be_missing=may_be_missing)
         self._address, self._context, self._cluster_id = address, context, cluster_id
         self._endpoints = {(endpoint.method, endpoint.path): endpoint for endpoint in endpoints}
         self._vouch = vouch
@@ -183,7 +186,7 @@ class ClusterListener:
 
     def _listen(self) -> None:
         try:
-            self._bound = bound_tcp(self._address, may_be_missing=self._may_be_missing)
+            self._bound = self._bind(self._address)
             start_listening(self._bound)
         except (OSError, ValueError) as error:
             reason = error.strerror if isinstance(error, OSError) else None

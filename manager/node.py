@@ -30,6 +30,7 @@ from manager.cluster.forwarding.node_tunnel import DialBacks, NodeTunnels
 from manager.cluster.forwarding.session_relay import DialManager
 from manager.cluster.node_ca.root_rotation_loop import RootRotationLoop
 from manager.cluster.role_manager import keep_members
+from manager.cluster.traffic.nat_loop import follow_nat
 from manager.control_loops import control_loops
 from manager.data.backups import interfaces as backups
 from manager.data.backups.driver import Work, drive_backups
@@ -270,6 +271,7 @@ class Manager:
             )
             group.create_task(self.roots.run(store))
             group.create_task(self.feature_gate.run(store))
+            group.create_task(follow_nat(store, self.dial, self.clock))
             group.create_task(keep_members(store, self.log, self.clock))
         raise AssertionError("they run until they are cancelled")
 

@@ -52,6 +52,7 @@ class WorkerNode:
         self._networks = NetworkParts(options, self._netfilter, self._container, events, clock, rng)
         self._engine = EngineParts(options, self._networks, self._is_in_swarm, events, clock, rng)
         self.images = self._engine.images
+        self.tunnel = self._networks.tunnel
         self.description = Description(options, self._networks, clock)
         self.agent = AgentParts(self._engine, self._networks, self.description, clock, rng)
         self.api = WorkerApi(self._engine, self._networks, self.description, events, clock)

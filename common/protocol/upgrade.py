@@ -13,7 +13,7 @@ from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Final, cast
 
-from aiohttp import web
+from aiohttp import AddrInfoType, SocketFactoryType, web
 from typing_extensions import override
 
 from common.errors import InvalidInputError, UnavailableError
@@ -21,6 +21,8 @@ from common.pki.identity import MANAGER_NAME, PeerIdentity, peer_of
 from common.protocol.stream import FramedStream, StreamBounds
 
 DIAL_SECONDS: Final = 5.0
+KEEPALIVE_SECONDS: Final = 10
+"""A NAT router forgets a connection that is idle for too long."""
 TIMEOUT_TICKS: Final = 5
 HEAD_BYTES_MAX: Final = 16 * 1024
 """Size limit of the response headers."""
@@ -84,11 +86,17 @@ def host_and_port(address: str) -> tuple[str, int]:
 # -------------------------------------------------------------------------------------------- client
 
 
+def host_socket(found: AddrInfoType) -> socket.socket:
+    """A socket for an entry of ``getaddrinfo``."""
+    return socket.socket(*found[:3])
+
+
 async def dial(
     target: StreamTarget,
     context: ssl.SSLContext,
     bounds: StreamBounds,
     check: Callable[[PeerIdentity | None], None],
+    new_socket: SocketFactoryType = host_socket,
 ) -> FramedStream:
     """Opens a stream. ``check`` gets the peer's identity before the request is sent, and raises to reject it.
 
@@ -102,7 +110,7 @@ async def dial(
     answer_seconds = max(target.seconds_max, target.stall_seconds)
     try:
         async with _timeout_while_running(target.seconds_max):
-            connected = await _connect(host, port)
+            connected = await _connect(host, port, new_socket)
         async with _timeout_while_running(answer_seconds):
             transport, protocol = await loop.create_connection(
                 lambda: _Dialling(bounds),
@@ -125,15 +133,19 @@ async def dial(
         raise UnavailableError(f"{target.address} is not a valid host name") from None
 
 
-async def _connect(host: str, port: int) -> socket.socket:
+async def _connect(host: str, port: int, new_socket: SocketFactoryType) -> socket.socket:
     """A TCP connection to the first address of the host that accepts one."""
     loop = asyncio.get_running_loop()
     failure = OSError(f"{host} has no address")
-    for family, kind, _, _, address in await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+    for found in await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM):
         try:
             with ExitStack() as stack:
-                opened = stack.enter_context(socket.socket(family, kind | socket.SOCK_NONBLOCK))
-                await loop.sock_connect(opened, address)
+                opened = stack.enter_context(new_socket(found))
+                opened.settimeout(0)
+                opened.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+                for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
+                    opened.setsockopt(socket.IPPROTO_TCP, option, KEEPALIVE_SECONDS)
+                await loop.sock_connect(opened, found[4])
                 stack.pop_all()
                 return opened
         except OSError as error:

@@ -16,17 +16,20 @@ DISK_BYTES = 300_000_000
 SHARE_PORT = 7946
 WRITE = 'trap "echo stopped >> /data/log; exit" TERM; echo started | tee -a /data/log; sleep 1000 & wait'
 ASK = """
-import asyncio, sys
+import asyncio, random, sys
 from pathlib import Path
 from cli.swarmd.node.manager_connection import ManagerDialer
 from cli.swarmd.node.peer_links import SourceDialer
 from common.errors import SwarmdError
 from common.pki.files import NodeFiles, Tls
+from common.system.clock import SystemClock
+from worker.dataplane.tunnel_sockets import TunnelSockets
 from worker.volumes.peers.messages import Request, SourceStatus, receive, send
 
 async def ask(certificates, cluster_id, move_id, source_id, source, leader):
     tls = Tls(NodeFiles(Path(certificates)))
-    stream = await SourceDialer(tls, cluster_id, None).direct(source_id, source)
+    dialer = SourceDialer(tls, cluster_id, None, TunnelSockets(None, str), SystemClock(), random)
+    stream = await dialer.direct(source_id, source)
     await send(stream, Request(move_id=move_id, volume="db"))
     print((await receive(stream, SourceStatus)).error)
     try:

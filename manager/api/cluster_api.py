@@ -4,7 +4,7 @@ import contextlib
 import logging
 import re
 from collections.abc import Callable, Coroutine, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol
 
 from aiohttp import web
@@ -27,8 +27,9 @@ from common.errors import (
     SwarmdError,
     UnavailableError,
 )
+from common.model.cluster import traffic_of
 from common.model.engine_json import parse
-from common.model.node import Role
+from common.model.node import Node, Role
 from common.network.addresses import ip_address
 from common.pki.identity import PeerIdentity
 from common.protocol import byte_stream
@@ -53,6 +54,7 @@ from manager.cluster.forwarding.session_relay import (
 )
 from manager.cluster.forwarding.volume_relay import MOVE, VOLUMES, VolumeRelay
 from manager.cluster.node_ca.removed_nodes import is_removed, removal
+from manager.cluster.traffic.nat import is_behind_nat
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.logbroker import server as log_server
 from manager.dispatcher.logbroker.broker import LogBroker
@@ -60,6 +62,7 @@ from manager.dispatcher.logbroker.server import LOGS, answer
 from manager.images.relay import BLOB, DIGEST, OFFSET, BlobRelay, WantedBlob
 from manager.raft.membership import MEMBER_ID_DIGITS, Peer, RaftStatus
 from manager.raft.replicated_log import ReplicatedLog
+from manager.store.changes import Update
 from manager.store.store import Store
 
 DISPATCH: Final = "/dispatch"
@@ -333,7 +336,7 @@ class ManagerEndpoints:
         requested = await _member_request(request)
         if not self._manager.leads:
             return self._misdirected()
-        host_and_port(requested.address)
+        host, _ = host_and_port(requested.address)
         node_id = caller.identity.node_id
         await self._manager.store.up_to_date()
         node = self._manager.store.state.nodes.get(node_id)
@@ -341,12 +344,33 @@ class ManagerEndpoints:
             raise ForbiddenError(f"node {node_id} is not part of this swarm")
         if node.spec.role is not Role.MANAGER:
             raise ForbiddenError(f"node {node_id} has the role worker, not manager")
+        is_translated = host != caller.address or is_behind_nat(node)
+        if is_translated or traffic_of(self._manager.store.state.cluster()).encrypts:
+            await self._check_reachable(node, requested.address)
         peer = Peer(member_id=requested.member_id, node_id=node_id, address=requested.address)
         async with self._manager.feature_gate.admit(node_id, requested.features):
             await self._add(peer)
         log.info("a manager joined", extra={"node": node_id, "address": requested.address})
         members = self._manager.status().members
         return json_response({"Managers": [member.address for member in members]})
+
+    async def _check_reachable(self, node: Node, address: str) -> None:
+        """Raft links work in either direction, but no node could open a session with such a leader."""
+        from manager.cluster.traffic import inbound  # noqa: PLC0415 - rarely needed
+
+        manager, store = self._manager, self._manager.store
+        if node.id in manager.status().nodes or await inbound.is_node_at(
+            manager.dial, node.id, address
+        ):
+            return
+        node = store.state.find_node(node.id)
+        error = inbound.unreachable_manager(node, address)
+        log.warning("refused a manager", extra={"node": node.id, "reason": error})
+        # A promoted node would try for ever. One that joins has no session yet, and removes itself.
+        if node.description.tls_info is not None:
+            worker = replace(node, spec=replace(node.spec, role=Role.WORKER))
+            await store.propose([Update(object=worker)])
+        raise error
 
     async def _add(self, peer: Peer) -> None:
         """Adds a member; a former member of the same node is removed first."""

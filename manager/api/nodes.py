@@ -93,6 +93,11 @@ class Nodes:
         spec = await parse_body(request, parse_node_spec)
         abandons = flag(request, "abandon-volumes")
         warnings: Sequence[str] = ()
+        before = store.state.find_node(request.match_info["id"])
+        if spec.role is Role.MANAGER and before.spec.role is Role.WORKER:
+            from manager.cluster.traffic.inbound import check_promotion  # noqa: PLC0415 - rarely needed
+
+            await check_promotion(store.state, before.id, self._clock)
 
         def decide() -> list[Change]:
             nonlocal warnings

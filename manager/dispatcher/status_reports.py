@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from common.encoding.codec import encode
-from common.features import PROTECTION, RELEASES, is_enabled
+from common.features import MESH, PROTECTION, RELEASES, is_enabled
 from common.model import task_errors
 from common.model.copy import changed
 from common.model.node import EVENTS_KEPT, Node, NodeDescription, NodeState, NodeStatus, Role
@@ -20,6 +20,7 @@ from common.network.addresses import ip_address, ip_interface
 from common.protocol.messages import TaskReport
 from common.services.disconnect import granting_standbys, is_leased
 from common.services.service_volumes import writes_to
+from manager.cluster.traffic.nat import may_be_outgoing_only
 from manager.dispatcher.failures import AdmitOutput, failure_of
 from manager.dispatcher.network_attachments import ATTACH_REQUEST_BYTES_MAX
 from manager.dispatcher.status_writer import StatusUpdate
@@ -102,9 +103,11 @@ def registration(node_id: str, description: NodeDescription, address: str) -> St
         described = _with_own_keys(seen, node, description)
         if (status, described) == (node.status, node.description):
             return None
-        return Update(
-            object=changed(node, status=status, description=described, has_abandoned_volumes=False)
-        )
+        after = changed(node, status=status, description=described, has_abandoned_volumes=False)
+        is_new = node.description.tls_info is None and is_enabled(seen.cluster(), MESH)
+        if is_new and may_be_outgoing_only(after):  # it stays out of DNS until a test succeeds
+            after = changed(after, is_outgoing_only=True)
+        return Update(object=after)
 
     return StatusUpdate(key=node_id, change=change)
 

@@ -21,6 +21,7 @@ from worker.dataplane.network_events import NetworkEvents
 from worker.dataplane.return_path import ReturnPaths
 from worker.dataplane.routes import Routes
 from worker.dataplane.self_test import self_test
+from worker.dataplane.tunnel_sockets import TunnelSockets
 from worker.dns.name_servers import NameServers
 from worker.kernel.nft.nftables import Netfilter
 from worker.network.attachment import Sandbox
@@ -110,6 +111,9 @@ class NetworkParts:
         )
         self.routes.bridges = self.local.task_sources
         self.routes.prepare_host = self.local.prepare_for_router
+        self.tunnel: TunnelSockets = TunnelSockets(
+            self.encryption.namespace, lambda: self.cluster.node_id
+        )
         self.cluster: ClusterNetworks = ClusterNetworks(
             options.exec_root,
             netfilter,
@@ -121,6 +125,7 @@ class NetworkParts:
                 "return paths": return_paths,
                 "mesh": self.mesh,
                 "routes": self.routes,
+                "tunnel sockets": self.tunnel,
             },
         )
         self.local.add(self.cluster.driver)

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from cli.swarmd.node.address_history import followed, lost_addresses
+from cli.swarmd.node.addresses import advertised
 from cli.swarmd.node.lifecycle import Lifecycle
 from cli.swarmd.node.manager_client import RefusedError, ask
 from cli.swarmd.node.member import Member
@@ -87,7 +88,15 @@ async def set_addresses(lifecycle: Lifecycle, request: AddressRequest) -> None:
     after = readdressed(member.membership, request, own)
     if request.managers and not after.member_id:
         after = replace(after, managers=request.managers)
-    if after != member.membership:
+    # An address that is given although the host has lost it now belongs to a NAT router.
+    given = {
+        advertised(text, own) for text in (request.advertise_addr, request.data_path_addr) if text
+    }
+    translated = given.intersection(lost_addresses(member.history, own)) - {after.listen_host}
+    if translated:
+        kept = {key: at for key, at in member.history.origins.items() if key not in translated}
+        lifecycle.history_file.write(replace(member.history, origins=kept))
+    if translated or after != member.membership:
         await _restart(lifecycle, member, after)
     if request.managers:
         lifecycle.running.member.try_managers(request.managers)

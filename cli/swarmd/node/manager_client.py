@@ -52,7 +52,7 @@ class MisdirectedError(UnavailableError):
         self.leader = leader
 
 
-async def ask(
+async def ask(  # noqa: PLR0913 - the parts of a request
     address: str,
     path: str,
     context: ssl.SSLContext,
@@ -60,6 +60,7 @@ async def ask(
     *,
     seconds_max: float,
     server_name: str = MANAGER_NAME,
+    new_socket: aiohttp.SocketFactoryType | None = None,
 ) -> bytes:
     """Sends a request to the manager at ``host:port`` and returns the response body; POST if there is a body.
 
@@ -72,7 +73,10 @@ async def ask(
     """
     try:
         async with (
-            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=seconds_max)) as session,
+            aiohttp.ClientSession(
+                connector=aiohttp.TCPConnector(socket_factory=new_socket),
+                timeout=aiohttp.ClientTimeout(total=seconds_max),
+            ) as session,
             session.request(
                 "GET" if body is None else "POST",
                 f"https://{address}{path}",

@@ -6,7 +6,7 @@ manager that answered relays the session (``manager/cluster/forwarding/session_r
 
 import asyncio
 import random  # noqa: TID251 - only named as a type
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final, Generic, Protocol, TypeVar
 
@@ -130,7 +130,7 @@ class ObservedChannel:
 
 
 class ManagerConnection(Generic[C]):
-    """Opens connections to the leader over the first candidate that works."""
+    """Opens connections over the first candidate that works."""
 
     def __init__(self, dial: Dial[C], clock: Clock, rng: random.Random) -> None:
         self._dial, self._clock, self._rng = dial, clock, rng
@@ -162,6 +162,10 @@ class ManagerConnection(Generic[C]):
         return await self._first(
             [partial(self._connect_via, address) for address in self._shuffled(managers)]
         )
+
+    async def connect_in_order(self, addresses: Iterable[str]) -> C:
+        """A connection to the first of a node's addresses that is neither closed nor slow."""
+        return await self._first([partial(self._dial, address, {}) for address in addresses])
 
     async def _connect_via(self, address: str) -> C:
         """Connects to this manager, to the leader that it names, or to the leader relayed by this manager."""

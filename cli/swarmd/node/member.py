@@ -28,7 +28,12 @@ from cli.swarmd.node.manager_connection import (
     ManagerDialer,
     ObservedChannel,
 )
-from cli.swarmd.node.moved_manager import keep_raft_address, notify_workers
+from cli.swarmd.node.moved_manager import (
+    CHECK_SECONDS,
+    ask_peer_for_managers,
+    keep_raft_address,
+    notify_workers,
+)
 from cli.swarmd.node.node_tunnel import NodeTunnel
 from cli.swarmd.node.peer_links import PeerLinks, SourceDialer
 from cli.swarmd.node.snapshot_schedule import SnapshotSchedule, take_snapshots
@@ -117,6 +122,13 @@ class Member:
         self._tunnel = NodeTunnel(self._dial_back, deps.api.connect)
         self._peers = PeerLinks(deps.worker, self._dial_back, deps.clock)
         self._peers.on_manager_moved = self._on_manager_moved
+        self._peers.known_managers = lambda: (
+            self.manager.addresses() if self.manager else self.membership.managers
+        )
+        self._is_cut_off = asyncio.Event()
+        """Set until this worker has connected to the leader."""
+        self._manager_hint: Sequence[str] = ()
+        """An address from another node. It is tried, but never stored: that node may be wrong."""
         deps.worker.images.requests.on_send_blob = self._peers.on_request
         deps.worker.volume_sync.on_send_volumes = self._peers.on_request
         self.renewal = CertificateRenewal(
@@ -211,6 +223,7 @@ class Member:
                 group.create_task(self.renewal.run()),
                 group.create_task(self._tunnel.run()),
                 group.create_task(self._membership_retry.run(self._write_membership)),
+                group.create_task(self._look_for_managers()),
             ]
             try:
                 await self._run_agent(self._connect_worker)
@@ -282,10 +295,17 @@ class Member:
 
     async def _run_agent(self, connect: Connect) -> Never:
         membership, peers = self.membership, self._peers
-        sources = SourceDialer(self.tls, membership.cluster_id, self._volumes_through_managers)
+        tunnel, clock, rng = self._deps.worker.tunnel, self._deps.clock, self._deps.rng
+        sources = SourceDialer(
+            self.tls, membership.cluster_id, self._volumes_through_managers, tunnel, clock, rng
+        )
         async with (
             NodeBlobsClient(
-                self.tls.client, self._blob_through_managers, self._deps.clock
+                self.tls.client,
+                self._blob_through_managers,
+                clock,
+                tunnel.best_address,
+                tunnel.new_socket,
             ) as blobs,
             peers.listening(
                 membership.listen_host,
@@ -296,11 +316,14 @@ class Member:
             ),
             asyncio.TaskGroup() as group,
         ):
-            sending = group.create_task(peers.run())
+            tasks = [group.create_task(peers.run())]
+            if self._deps.share_port:
+                tasks.append(group.create_task(peers.serve_tunnel(self.tls, membership.cluster_id)))
             try:
                 await self._deps.worker.run_agent(membership.node_id, connect, blobs, sources)
             finally:
-                sending.cancel()
+                for task in tasks:
+                    task.cancel()
         raise AssertionError("the agent runs until it is cancelled")
 
     # ------------------------------------------------------------------------------ connections
@@ -338,8 +361,22 @@ class Member:
         return self._links
 
     async def _connect_worker(self) -> Channel:
-        self._channel = await self._leader_connection.connect_from_worker(self.membership.managers)
+        self._is_cut_off.set()
+        managers = (*self.membership.managers, *self._manager_hint)
+        self._channel = await self._leader_connection.connect_from_worker(managers)
+        self._is_cut_off.clear()
+        self._manager_hint = ()
         return self._channel
+
+    async def _look_for_managers(self) -> Never:
+        deps = self._deps
+        while True:
+            await self._is_cut_off.wait()
+            await deps.clock.sleep(CHECK_SECONDS)
+            if self._is_cut_off.is_set():
+                found = await ask_peer_for_managers(deps.worker.tunnel, self.tls, deps.rng)
+                if unknown := [item for item in found if item not in self.membership.managers]:
+                    self._manager_hint = (deps.rng.choice(unknown),)
 
     async def _connect(self, connection: ManagerConnection[C], local: Callable[[], C]) -> C:
         """Connects to the leader. Other managers are asked for it if this node's Raft log cannot know it."""

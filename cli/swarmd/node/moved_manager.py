@@ -1,13 +1,14 @@
-"""A manager with a new address: updates its entry in the Raft group, and notifies workers that cannot find it."""
+"""A manager with a new address: updates its entry in the Raft group, and helps workers that cannot find it."""
 
 import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
+import re
 from collections.abc import Callable, Sequence
 from typing import Final, Never
 
 from cli.swarmd.node.manager_client import ask, ask_any
-from cli.swarmd.node.peer_links import MANAGER_MOVED
+from cli.swarmd.node.peer_links import MANAGER_MOVED, MANAGERS
 from common.aio.backoff import delays
 from common.errors import SwarmdError
 from common.features import SUPPORTED
@@ -17,6 +18,7 @@ from common.system.clock import Clock
 from manager.api.cluster_api import JOIN
 from manager.node import Manager
 from manager.raft.membership import Peer
+from worker.dataplane.tunnel_sockets import TunnelSockets
 
 CHECK_SECONDS: Final = 1.0
 """How often a manager compares its address with its entry in the Raft group."""
@@ -101,3 +103,23 @@ async def notify_workers(
             for node in filter(share_address, absent):
                 await slots.acquire()
                 group.create_task(notify(node))
+
+
+async def ask_peer_for_managers(tunnel: TunnelSockets, tls: Tls, rng: random.Random) -> list[str]:
+    """The addresses that a random node knows. No notification reaches a worker behind NAT, so it has to ask."""
+    if not (peers := tunnel.peers()):
+        return []
+    node_id = rng.choice(peers)
+    try:
+        answer = await ask(
+            tunnel.address(node_id),
+            MANAGERS,
+            tls.client(),
+            seconds_max=ASK_SECONDS_MAX,
+            server_name=node_id,
+            new_socket=tunnel.new_socket,
+        )
+    except SwarmdError as error:
+        log.debug("cannot ask a node for the managers", extra={"node": node_id, "reason": error})
+        return []
+    return re.findall(r"[][0-9a-f.:]{2,47}:[0-9]{1,5}", answer[:1024].decode(errors="replace"))

@@ -1,16 +1,20 @@
-"""Connects this node to others for images and volumes: directly at ``--share-port``, or through the managers."""
+"""Connects nodes for images and volumes: at ``--share-port``, through WireGuard, or through the managers."""
 
 import asyncio
 import logging
+import random  # noqa: TID251 - only named as a type
 from collections import Counter, deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, Never
 
 from aiohttp import web
 
 from cli.swarmd.node.addresses import with_port
+from cli.swarmd.node.manager_connection import ManagerConnection
+from common.aio.doorbell import Doorbell
 from common.cluster_listener import (
     Access,
     Caller,
@@ -31,6 +35,7 @@ from common.protocol.volume_messages import SendVolumes
 from common.system.clock import Clock
 from manager.cluster.forwarding.node_tunnel import PROTOCOL
 from manager.cluster.forwarding.volume_relay import VOLUMES
+from worker.dataplane.tunnel_sockets import TunnelSockets
 from worker.images.sharing.client import PATH
 from worker.node import WorkerNode
 
@@ -40,6 +45,8 @@ DIRECT_SECONDS_MAX: Final = 3.0
 """For a connection to the source of a move, before the leader is asked to relay."""
 ANY_HOST: Final = "0.0.0.0"  # noqa: S104 - every request needs a certificate of the swarm
 MANAGER_MOVED: Final = "/manager-moved"
+MANAGERS: Final = "/managers"
+BIND_AGAIN_SECONDS: Final = 5.0
 log = logging.getLogger("swarmd.node")
 
 
@@ -64,6 +71,7 @@ class PeerLinks:
         self._counts = Counter[type]()
         self.on_manager_moved: Callable[[Sequence[str], str], None] = lambda _former, _new: None
         """Gets the former addresses of a manager, and its new one."""
+        self.known_managers: Callable[[], Sequence[str]] = tuple
 
     @asynccontextmanager
     async def listening(
@@ -96,6 +104,23 @@ class PeerLinks:
             self._worker.description.show_image_port(0)
             await listener.__aexit__(None, None, None)
 
+    async def serve_tunnel(self, tls: Tls, cluster_id: str) -> Never:
+        """Serves the same endpoints at this node's mesh address, whenever it has one."""
+        tunnel, changed = self._worker.tunnel, Doorbell(self._clock)
+        tunnel.on_binding = changed.ring
+        while True:
+            if tunnel.binding is None:
+                await changed.wait()
+                continue
+            try:
+                async with ClusterListener(
+                    tunnel.binding[0], tls.server, cluster_id, self._endpoints(), bind=tunnel.bind
+                ):
+                    await changed.wait()
+            except SystemFailureError as error:
+                log.warning("cannot serve images and volumes through WireGuard yet: %s", error)
+                await changed.wait(BIND_AGAIN_SECONDS)
+
     def _endpoints(self) -> list[ClusterEndpoint]:
         async def handler(request: web.Request, caller: Caller) -> web.StreamResponse:
             return await self._worker.images.blob_server.answer(request, caller.identity.node_id)
@@ -106,11 +131,17 @@ class PeerLinks:
         ]
         return [
             *blobs,
+            ClusterEndpoint(
+                method="GET", path=MANAGERS, access=Access.NODE, handler=self._managers
+            ),
             ClusterEndpoint(method="POST", path=VOLUMES, access=Access.NODE, handler=self._volumes),
             ClusterEndpoint(
                 method="POST", path=MANAGER_MOVED, access=Access.MANAGER, handler=self._moved
             ),
         ]
+
+    async def _managers(self, _request: web.Request, _caller: Caller) -> web.StreamResponse:
+        return web.Response(text=" ".join(self.known_managers()))
 
     async def _moved(self, request: web.Request, _caller: Caller) -> web.StreamResponse:
         moved = parse(ManagerMoved, await read_json_body(request), "the request")
@@ -163,13 +194,24 @@ class SourceDialer:
     """Implements ``worker.volumes.peers.dialing.SourceLinks``."""
 
     def __init__(
-        self, tls: Tls, cluster_id: str, relay: Callable[[str], Awaitable[ByteStream]]
+        self,
+        tls: Tls,
+        cluster_id: str,
+        relay: Callable[[str], Awaitable[ByteStream]],
+        tunnel: TunnelSockets,
+        clock: Clock,
+        rng: random.Random,
     ) -> None:
         self._tls, self._cluster_id, self._relay = tls, cluster_id, relay
+        self._tunnel, self._clock, self._rng = tunnel, clock, rng
 
     async def direct(self, node_id: str, address: str) -> ByteStream:
-        """A stream to the node at ``host:port``, whose certificate is verified."""
+        """A stream to the node at ``host:port`` or through WireGuard. Its certificate is verified."""
+        addresses = self._tunnel.best_address(node_id, address), self._tunnel.address(node_id)
+        connection = ManagerConnection(partial(self._dial, node_id), self._clock, self._rng)
+        return await connection.connect_in_order(dict.fromkeys(filter(None, addresses)))
 
+    async def _dial(self, node_id: str, address: str, _headers: Mapping[str, str]) -> ByteStream:
         def check(peer: PeerIdentity | None) -> None:
             if peer is None or (peer.node_id, peer.cluster_id) != (node_id, self._cluster_id):
                 raise ForbiddenError(f"{address} is not node {node_id} of this swarm")
@@ -181,7 +223,9 @@ class SourceDialer:
             server_name=node_id,
             seconds_max=DIRECT_SECONDS_MAX,
         )
-        return ByteStream(await dial(target, self._tls.client(), BOUNDS, check))
+        return ByteStream(
+            await dial(target, self._tls.client(), BOUNDS, check, self._tunnel.new_socket)
+        )
 
     async def relayed(self, move_id: str) -> ByteStream:
         """A stream through the leader."""

@@ -46,6 +46,7 @@ def routers_of(state: State) -> list[Node]:
         node
         for node in nodes
         if node.spec.availability is not Availability.DRAIN and not is_shutting_down(node)
+        if not node.is_outgoing_only or PUBLIC_ADDRESS.name in node.spec.labels
     )
     routers = sorted(staying, key=lambda one: (one.created_at, one.id))
     withdrawn = withdrawn_routers(state)

@@ -4,12 +4,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from common.model.cluster import Cluster
+from common.model.cluster import Cluster, traffic_of
 from common.model.node import Node, NodeState, Role, is_down, node_name
 from common.model.task import may_run
-from common.network.addresses import ip_address
-from manager.cluster.connectivity import broken_paths, isolation, overlays, ports_text
+from manager.cluster.connectivity import broken_paths, is_encrypted, isolation, overlays, ports_text
 from manager.cluster.reasons import swarmctl
+from manager.cluster.traffic.nat import valid_address
 from manager.status.problems.nodes import Managers
 from manager.status.problems.problem import (
     ObjectType,
@@ -41,6 +41,8 @@ class AddressCheck:
         self._nodes, self._cluster, self._managers = nodes, cluster, managers
         self._paths: dict[bool, list[str]] = {False: [], True: []}
         """The broken ones, by whether they are WireGuard's."""
+        self._are_behind_nat: set[bool] = set()
+        """For each of them, whether an end is outgoing-only."""
         self._have_managers_moved = bool(managers) and all(
             node_id in nodes and nodes[node_id].description.addresses.former for node_id in managers
         )
@@ -70,6 +72,7 @@ class AddressCheck:
                 reasons.append(f"no {'encrypted ' * encrypted}overlay traffic between {shown}")
         if reasons:
             transports = [encrypted for encrypted, paths in self._paths.items() if paths]
+            advice = {False: self._advice(transports, "the node"), True: self._nat_advice()}
             yield Problem(
                 type=ObjectType.SWARM,
                 id=self._cluster.id if self._cluster else "",
@@ -78,7 +81,7 @@ class AddressCheck:
                 state="overlay partitioned",
                 severity=Severity.CRITICAL if self._is_needed_path_broken else Severity.WARNING,
                 command=swarmctl("network verify"),
-                reasons=(*reasons, self._advice(transports, "the node")),
+                reasons=(*reasons, *(advice[key] for key in sorted(self._are_behind_nat))),
                 is_note=not self._is_needed_path_broken,
             )
 
@@ -95,7 +98,9 @@ class AddressCheck:
 
     def _lost_address(self, node: Node) -> Iterator[Problem]:
         addresses = node.description.addresses
-        if lost := _valid(addresses.lost):
+        # No node connects to the advertised address of such a worker.
+        is_unused = node.is_outgoing_only and addresses.lost != node.description.data_path_address
+        if (lost := valid_address(addresses.lost)) and not is_unused:
             is_data_path = lost == node.description.data_path_address != addresses.advertised
             is_listener = not is_data_path and lost != addresses.advertised
             flag = "data-path" if is_data_path else "listen" if is_listener else "advertise"
@@ -117,15 +122,19 @@ class AddressCheck:
                 if node.id < peer.id and not isolation(self._nodes, peer, encrypted=encrypted):
                     ends = node, peer
                     paths.append(" and ".join(sorted(map(_with_address, ends), key=natural)))
+                    self._are_behind_nat.add(node.is_outgoing_only or peer.is_outgoing_only)
                     is_needed = not encrypted or all(map(self._needs_wireguard, ends))
                     self._is_needed_path_broken |= is_needed
         if witnesses:
             is_only_encrypted = all(witnesses)
             names = sorted(map(node_name, witnesses[is_only_encrypted]), key=natural)
-            where = _data_path(node) + " on encrypted networks" * is_only_encrypted
+            is_partly = is_only_encrypted and not traffic_of(self._cluster).encrypts
+            where = _data_path(node) + " on encrypted networks" * is_partly
             reasons = (
                 f"{listed(names, len(names))} cannot reach it at {where}",
-                self._advice(witnesses, "that node", _suggestion(node)),
+                self._nat_advice()
+                if node.is_outgoing_only
+                else self._advice(witnesses, "that node", _suggestion(node)),
             )
             is_note = is_only_encrypted and not self._needs_wireguard(node)
             problem = node_problem(
@@ -137,6 +146,12 @@ class AddressCheck:
                 severity=Severity.WARNING if is_note else Severity.CRITICAL,
             )
             yield replace(problem, is_note=is_note)
+
+    def _nat_advice(self) -> str:
+        if not traffic_of(self._cluster).encrypts:
+            return "a node behind NAT needs `swarmctl swarm update --encrypt-traffic`"
+        ports = ports_text(self._cluster, encrypted=True)
+        return f"allow outgoing traffic to {ports} behind NAT, and open those ports on the managers"
 
     def _advice(self, transports: Iterable[bool], where: str, address: str = "ADDRESS") -> str:
         ports = (ports_text(self._cluster, encrypted=encrypted) for encrypted in transports)
@@ -151,19 +166,14 @@ def has_encrypted_traffic(view: State, node: Node) -> bool:
     state = unfiltered(view)
     tasks = filter(may_run, state.tasks_of_node(node.id))
     network_ids = (state.ingress.id, *(key for task in tasks for key in networks_of_task(task)))
-    return any(network.is_encrypted for network in overlays(state, network_ids))
-
-
-def _valid(text: str) -> str:
-    """An address from an agent; "" if it is none."""
-    try:
-        return str(ip_address(text))
-    except ValueError:
-        return ""
+    return any(is_encrypted(node, network) for network in overlays(state, network_ids))
 
 
 def _data_path(node: Node) -> str:
-    return _valid(node.description.data_path_address or node.status.addr) or "an invalid address"
+    return (
+        valid_address(node.description.data_path_address or node.status.addr)
+        or "an invalid address"
+    )
 
 
 def _with_address(node: Node) -> str:
@@ -172,5 +182,5 @@ def _with_address(node: Node) -> str:
 
 def _suggestion(node: Node) -> str:
     """The address from which the node connects, if it advertises another."""
-    source = _valid(node.status.addr)
+    source = valid_address(node.status.addr)
     return source if source not in {"", node.description.addresses.advertised} else "ADDRESS"

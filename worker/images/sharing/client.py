@@ -12,6 +12,7 @@ import aiohttp
 from common.errors import SwarmdError, UnavailableError
 from common.protocol.byte_stream import ByteStream
 from common.protocol.image_messages import BlobSource
+from common.protocol.upgrade import host_socket
 from common.system.clock import Clock
 from common.text.connection_errors import reason_of
 from worker.images.sharing.interfaces import SlowError, UnreachableError
@@ -49,8 +50,16 @@ Relay = Callable[[str, str, int], Awaitable[ByteStream]]
 class NodeBlobsClient:
     """Implements ``worker.images.sharing.interfaces.NodeBlobs``. An async context manager."""
 
-    def __init__(self, context: Callable[[], ssl.SSLContext], relay: Relay, clock: Clock) -> None:
-        """``context`` is called for each request."""
+    def __init__(
+        self,
+        context: Callable[[], ssl.SSLContext],
+        relay: Relay,
+        clock: Clock,
+        best_address: Callable[[str, str], str] = lambda _node_id, address: address,
+        new_socket: aiohttp.SocketFactoryType = host_socket,
+    ) -> None:
+        """``context`` is called for each request. The last two lead to nodes behind NAT."""
+        self._best_address, self._new_socket = best_address, new_socket
         self._context, self._relay, self._clock = context, relay, clock
         self._session: aiohttp.ClientSession | None = None
 
@@ -59,7 +68,7 @@ class NodeBlobsClient:
             limit=CONNECTIONS_MAX,
             limit_per_host=CONNECTIONS_PER_NODE_MAX,
             keepalive_timeout=IDLE_SECONDS,
-            socket_factory=_kept_alive,
+            socket_factory=lambda found: _kept_alive(self._new_socket(found)),
         )
         self._session = aiohttp.ClientSession(
             connector=connector,
@@ -115,7 +124,7 @@ class NodeBlobsClient:
         try:
             async with self._session.request(
                 method,
-                f"https://{source.address}{PATH}",
+                f"https://{self._best_address(source.node_id, source.address)}{PATH}",
                 params={DIGEST: digest},
                 headers=headers,
                 ssl=self._context(),
@@ -159,9 +168,7 @@ def _number(text: str) -> int:
     return int(text) if text.isascii() and text.isdigit() and len(text) <= len(str(2**63)) else 0
 
 
-def _kept_alive(address: aiohttp.AddrInfoType) -> socket.socket:
-    family, kind, protocol, _, _ = address
-    found = socket.socket(family, kind, protocol)
+def _kept_alive(found: socket.socket) -> socket.socket:
     found.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in TCP_OPTIONS:
         found.setsockopt(socket.IPPROTO_TCP, option, value)
