@@ -60,7 +60,9 @@ def block(cluster, host, match):
 
 def join(cluster, host, role, *flags):
     token = cluster["m1"].ctl("swarm", "join-token", "-q", role).stdout.strip()
-    return cluster[host].ctl("swarm", "join", "--token", token, *flags, cluster["m1"].address, check=False)
+    return cluster[host].ctl(
+        "swarm", "join", "--token", token, *flags, cluster["m1"].address, check=False
+    )
 
 
 def has_clean_status(manager):
@@ -129,17 +131,27 @@ class TestTwoHomes:
         host = shop.cluster[name]
         if kind == "public":
             address = change_public_address(shop.cluster.switch, name)
-            wait_for("a session", lambda: m1.engine.get(f"/nodes/{name}")["Status"]["Addr"] == address)
+            wait_for(
+                "a session", lambda: m1.engine.get(f"/nodes/{name}")["Status"]["Addr"] == address
+            )
         else:
             lease = ["address add 192.168.0.9/24 dev lan0", "route add default via 192.168.0.1"]
             ip(host.name, ["address flush dev lan0", *lease])
-            wait_for("the address", lambda: host.engine.get("/info")["Swarm"]["NodeAddr"] == "192.168.0.9")
+            wait_for(
+                "the address",
+                lambda: host.engine.get("/info")["Swarm"]["NodeAddr"] == "192.168.0.9",
+            )
         print("DBG session", end, kind, time.time() - float(since))
         shop.await_copy_of_later_rows(ROWS_PER_SECOND * GRANT_SECONDS)
         assert [task["ID"] for task in m1.running("shop_db")] == [shop.task["ID"]]
         events = ("events", "--since", since, "--until", time.time())
         assert "state.new=down" not in m1.ctl(*events).stdout
-        print("DBG", time.time() - float(since), shop.cluster[shop.source].ctl(*events).stdout, problems(m1))
+        print(
+            "DBG",
+            time.time() - float(since),
+            shop.cluster[shop.source].ctl(*events).stdout,
+            problems(m1),
+        )
         wait_for("a clean status", lambda: has_clean_status(m1))
 
     @exhaustive
@@ -148,7 +160,14 @@ class TestTwoHomes:
         with serve_s3(tmp_path / "s3", switch.address, prefix=inside(switch.namespace)) as s3:
             m1.ctl("secret", "create", "key", "-", text="correct horse battery staple")
             m1.ctl("secret", "create", "s3", "-", text=s3.env_file)
-            m1.ctl("backup", "configure", "--repository", s3.location, "--password-secret=key", "--env-secret=s3")
+            m1.ctl(
+                "backup",
+                "configure",
+                "--repository",
+                s3.location,
+                "--password-secret=key",
+                "--env-secret=s3",
+            )
             m1.ctl("backup", "now")
         before = time.monotonic()
         m1.ctl("service", "exec", "shop_db", "touch", "/data/mistake")
@@ -175,7 +194,11 @@ def test_two_homes_outlast_the_host_of_the_leader_and_then_fail_over():
         cluster.power_cut(leader)
         t = time.time()
         shop.await_copy_of_later_rows(ROWS_PER_SECOND * (GRANT_SECONDS + 5))
-        print("DBG", time.time() - t, cluster[shop.source].ctl("events", "--since", t, "--until", time.time()).stdout)
+        print(
+            "DBG",
+            time.time() - t,
+            cluster[shop.source].ctl("events", "--since", t, "--until", time.time()).stdout,
+        )
         manager = next(cluster[name] for name in managers if name != leader)
         assert [task["ID"] for task in manager.running("shop_db")] == [shop.task["ID"]]
 
@@ -202,7 +225,10 @@ def test_only_a_node_that_accepts_connections_becomes_a_manager():
             m1.ctl("node", "rm", "--force", "w1")
 
         def needs_encryption():
-            return "behind NAT" in m1.ctl("swarm", "update", "--encrypt-traffic=false", check=False).stderr
+            return (
+                "behind NAT"
+                in m1.ctl("swarm", "update", "--encrypt-traffic=false", check=False).stderr
+            )
 
         block(cluster, "w2", "iifname eth0 tcp dport 7946")
         assert join(cluster, "w2", "worker").returncode == 0
@@ -211,7 +237,9 @@ def test_only_a_node_that_accepts_connections_becomes_a_manager():
         m1.create_hello("--label=swarmd.route=web.localhost:80")
         wait_for("its router to prove the opposite", lambda: not needs_encryption())
         w2.ctl("swarm", "set-address", "--advertise-addr", w2.address)
-        wait_for("the promotion", lambda: not m1.ctl("node", "promote", "w2", check=False).returncode)
+        wait_for(
+            "the promotion", lambda: not m1.ctl("node", "promote", "w2", check=False).returncode
+        )
         wait_for("w2 to be a manager", lambda: is_manager(w2))
 
 
@@ -223,7 +251,9 @@ def test_a_home_worker_learns_of_a_moved_manager_from_a_peer():
         m1.create_hello("--constraint=node.hostname==w1")
         wait_for("the page", lambda: w2.page(check=False))
         move(m1, 78)
-        wait_for("w1 to follow", lambda: m1.address in str(w1.engine.get("/info")["Swarm"]), seconds=120)
+        wait_for(
+            "w1 to follow", lambda: m1.address in str(w1.engine.get("/info")["Swarm"]), seconds=120
+        )
         wait_for("the page", lambda: m1.page(check=False))
 
 
@@ -231,10 +261,15 @@ def test_a_home_worker_learns_of_a_moved_manager_from_a_peer():
 def test_a_lost_address_can_be_declared_as_that_of_a_router():
     with swarm("he", ("m1",), ("w1",)) as cluster:
         m1, w1 = cluster.hosts.values()
-        ip(w1.name, ["link add old0 type bridge", "address add 192.0.2.7/32 dev old0", "link set old0 up"])
+        ip(
+            w1.name,
+            ["link add old0 type bridge", "address add 192.0.2.7/32 dev old0", "link set old0 up"],
+        )
         declare = ("swarm", "set-address", "--advertise-addr", "192.0.2.7")
         w1.ctl(*declare)
         ip(w1.name, ["link del old0"])
         wait_for("the problem", lambda: ("w1", "address") in problems(m1))
         w1.ctl(*declare)
-        wait_for("its end", lambda: "w1" in cluster.ready(m1) and ("w1", "address") not in problems(m1))
+        wait_for(
+            "its end", lambda: "w1" in cluster.ready(m1) and ("w1", "address") not in problems(m1)
+        )

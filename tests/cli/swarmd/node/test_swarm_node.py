@@ -27,6 +27,7 @@ from manager.api.parse.cluster_spec import parse_init_request
 from manager.raft.storage.open_storage import Storage
 from tests.support.fake_clock import FakeClock
 from tests.support.pki import CLUSTER_ID, NOW, credentials, identity, root_of
+from worker.dataplane.tunnel_sockets import TunnelSockets
 
 MEMBER = Membership(
     node_id="node1", address="192.0.2.1", cluster_id=CLUSTER_ID, member_id="a" * 16, port=2377
@@ -45,6 +46,7 @@ class FakeWorker:
     def __post_init__(self) -> None:
         self.description = self.agent = self.stand_in = self.images = self
         self.requests = self.volume_sync = SimpleNamespace()
+        self.tunnel = TunnelSockets(lambda: None, str)
 
     def show_trust(self, trust: TlsInfo | None) -> None:
         self.trust = trust

@@ -9,7 +9,14 @@ import pytest
 from common.aio.gather import run_alongside
 from common.features import SUPPORTED
 from common.model.cluster import Cluster
-from common.model.node import NodeAddresses, NodeState, NodeStatus, OverlayReport, RouterReport, TlsInfo
+from common.model.node import (
+    NodeAddresses,
+    NodeState,
+    NodeStatus,
+    OverlayReport,
+    RouterReport,
+    TlsInfo,
+)
 from common.protocol.upgrade import UpgradeRefusedError
 from manager.cluster.traffic.inbound import RETRY_SECONDS
 from manager.cluster.traffic.nat import may_be_outgoing_only
@@ -28,8 +35,12 @@ ISOLATED = OverlayReport(is_isolated=True)
 
 def home(source=PUBLIC, advertised=PRIVATE, own=(PRIVATE,), *, is_marked=False, **fields):
     addresses = NodeAddresses(advertised=advertised)
-    found = node(source_addresses=own, addresses=addresses, image_port=7946, features=SUPPORTED, **fields)
-    return replace(found, status=NodeStatus(state=NodeState.READY, addr=source), is_outgoing_only=is_marked)
+    found = node(
+        source_addresses=own, addresses=addresses, image_port=7946, features=SUPPORTED, **fields
+    )
+    return replace(
+        found, status=NodeStatus(state=NodeState.READY, addr=source), is_outgoing_only=is_marked
+    )
 
 
 CASES = {
@@ -66,7 +77,11 @@ async def leader(worker, answers):
 HISTORIES = {
     "two failures mark it": (home(overlay=ISOLATED), "----", [False, True, True]),
     "a success is final": (home(overlay=ISOLATED), "-+--", [False] * 4),
-    "a port is forwarded later": (home(is_marked=True, overlay=ISOLATED), "--+", [True, True, False]),
+    "a port is forwarded later": (
+        home(is_marked=True, overlay=ISOLATED),
+        "--+",
+        [True, True, False],
+    ),
     "only the peer port is closed": (home(), "---", [False] * 3),
     "it has left the home": (home(PRIVATE, is_marked=True), "", [False]),
 }
