@@ -32,7 +32,7 @@ RETRY_SECONDS: Final = 30.0
 """By then a node that has died is down, and one that receives no VXLAN has reported it."""
 REGISTER_SECONDS_MAX: Final = 5.0
 _POLL_SECONDS: Final = 0.05
-_UNKNOWN_ROUTE: Final = b"GET / HTTP/1.1\r\nHost: swarmd-check.invalid\r\nConnection: close\r\n\r\n"
+_REQUEST: Final = b"GET / HTTP/1.1\r\nHost: swarmd-check.invalid\r\nConnection: close\r\n\r\n"
 _ROUTER_PAGE: Final = b"\r\n\r\n404 Not Found\n"
 
 
@@ -104,7 +104,7 @@ async def _is_router_at(host: str, port: int, tls: ssl.SSLContext | None) -> boo
         async with asyncio.timeout(CONNECT_SECONDS_MAX):
             reader, writer = await asyncio.open_connection(host, port, ssl=tls)
             with closing(writer):
-                writer.write(_UNKNOWN_ROUTE)
+                writer.write(_REQUEST)
                 return bool(await reader.readuntil(_ROUTER_PAGE))
     except (OSError, EOFError, asyncio.LimitOverrunError):
         return False
