@@ -10,6 +10,7 @@ from manager.allocator.node_numbers import NodeNumberLoop
 from manager.autoscaling.measurements import Measurements
 from manager.cluster.control_loop import Loop
 from manager.cluster.traffic.loop import TrafficLoop
+from manager.cluster.traffic.site_loop import SiteLoop
 from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
 from manager.data.clones.loop import CloneLoop
 from manager.data.moves.loops import ColocationLoop, EvacuationLoop, GatheringLoop, MoveLoop
@@ -53,6 +54,7 @@ def control_loops(
         NetworkLoop(),
         NodeNumberLoop(),
         TrafficLoop(),
+        SiteLoop(),
         AllocatorLoop(),
         ServiceLoop(seconds_since_behind, measurements.load_of, is_pulling),
         ScalingLoop(measurements),

@@ -142,7 +142,9 @@ def _excess(slots: _Slots, replicas: int, view: ServiceView) -> list[int]:
     keys = spread_keys(template.placement) if template.placement else ()
     nodes = filter(None, map(view.nodes.get, {task.node_id for task in view.tasks} if keys else ()))
     branches = {node.id: spread_branch(node, keys) for node in nodes if not takes_no_tasks(node)}
-    return surplus((*steady, *others), replicas, busy, branches)
+    used = (view.nodes.get(task.node_id) for task in view.tasks if view.data_sites)
+    near = {node.id for node in used if node and node.site in view.data_sites}
+    return surplus((*steady, *others), replicas, busy, branches, near)
 
 
 def _is_broken(slot: Slot, view: ServiceView) -> bool:

@@ -171,24 +171,26 @@ def surplus(
     replicas: int,
     busy: Mapping[int, Busyness] | None = None,
     branches: Mapping[str, tuple[str, ...]] | None = None,
+    near: Collection[str] = (),
 ) -> list[int]:
     """The numbers of the slots to remove so that ``replicas`` remain.
 
     ``branches`` has each node's values of the spread preferences. The fullest branch loses a slot first, level by
     level, which reverses the scheduler's order. Then the least ``busy`` go first. Among equals, those without a node go
-    first, then those on nodes with the most replicas, then those that do not run, then higher numbers.
+    first, then those on nodes with the most replicas, then those that do not run, then those that are not on a node
+    ``near`` the data, then higher numbers.
     """
 
     def idleness(number: int) -> tuple[float, ...]:
         return tuple(-value for value in busy.get(number, IDLE)) if busy else ()
 
     copies: dict[str, int] = {}
-    ranked: list[tuple[tuple[float, ...], float, bool, int, str]] = []
+    ranked: list[tuple[tuple[float, ...], float, bool, bool, int, str]] = []
     for idle, is_stopped, number, node_id in sorted((idleness(one[1]), *one) for one in standings):
         nth_copy = float("inf")
         if node_id:
             nth_copy = copies[node_id] = copies.get(node_id, 0) + 1
-        ranked.append((idle, nth_copy, is_stopped, number, node_id))
+        ranked.append((idle, nth_copy, is_stopped, node_id not in near, number, node_id))
     slots = [(number, node_id) for *_, number, node_id in sorted(ranked)]
     if branches:
         for depth in range(max(map(len, branches.values())), 0, -1):
@@ -241,6 +243,7 @@ class ServiceView:
     route_failure: RouteFailure | None = None
     busy: Mapping[str, Busyness] = field(default_factory=dict)
     """Of an autoscaled service, by task id."""
+    data_sites: Collection[int] = ()
     blocks_updates: bool = False
     """No further slot is updated now (``error_rate_check``)."""
     keeps_old_tasks: bool = False

@@ -91,6 +91,7 @@ class ServiceViews:
             load=self._load_of(state, service) if _is_judged_by_responses(service) else None,
             route_failure=state.route_failures.get(service.id),
             busy=busyness(self._load_of(state, service)) if is_autoscaled else {},
+            data_sites=_data_sites(state, service) if state.has_sites() else (),
             queries_ports=is_enabled(state.cluster(), RELEASES),
             pulling=frozenset(self._pulling(state, service) if is_under_way(service) else ()),
         )
@@ -156,3 +157,9 @@ def can_run(state: State, spec: TaskSpec) -> bool:
         and all(one.config_id in state.configs for one in container.configs)
         and all(one in state.networks or not _NETWORK_ID.fullmatch(one) for one in targets)
     )
+
+
+def _data_sites(state: State, service: Service) -> set[int]:
+    from manager.volumes.data_sites import data_sites  # noqa: PLC0415 - only with sites
+
+    return data_sites(state, service)

@@ -8,7 +8,7 @@ the first time on. Nodes that cannot serve a network of the task come after thos
 """
 
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from common.cache import BoundedCache
 from common.model.node import Node, is_down
@@ -156,6 +156,19 @@ class Cluster:
             }
         return found
 
+    def data_sites(self, service_id: str) -> Collection[int]:
+        """The sites that tasks of the service prefer. Assignments count before they are committed."""
+        state = self._state
+        if state is None or not state.has_sites() or service_id not in state.services:
+            return ()
+        from manager.volumes.data_sites import sites_for_tasks  # noqa: PLC0415 - only with sites
+
+        return sites_for_tasks(
+            state,
+            state.services[service_id],
+            lambda service: (load.id for load in self.service_tasks(service.id)),
+        )
+
     # -------------------------------------------------------------------------------- changes
 
     def node_changed(self, old: Node | None, new: Node | None) -> None:
@@ -292,4 +305,5 @@ class Cluster:
 
 def _is_same(old: Node, new: Node) -> bool:
     """Whether nothing changed that affects scheduling."""
-    return old.status == new.status and old.spec == new.spec and old.description == new.description
+    is_alike = old.status == new.status and old.spec == new.spec and old.site == new.site
+    return is_alike and old.description == new.description

@@ -90,7 +90,8 @@ def _ranking(group: Group, cluster: Cluster, now: float) -> Ranking:
     failing = cluster.failing((service_id, version), now)
     if group.tasks and (unable := cluster.unable(group.tasks[0])):
         failing = {**failing, **unable}
-    return Ranking(filters=filters, service_tasks=service_tasks, failing=failing)
+    sites = cluster.data_sites(service_id)
+    return Ranking(filters=filters, service_tasks=service_tasks, failing=failing, data_sites=sites)
 
 
 def _among(

@@ -5,12 +5,13 @@ on. A task goes to the branch with the fewest tasks of its service that has room
 best node. Full branches are skipped.
 
 Among the nodes of a branch SwarmKit's ranking applies: nodes with repeated recent failures of this service version
-come last, whatever their branch; then fewer tasks of the service win, then fewer tasks in all.
+come last, whatever their branch; then fewer tasks of the service win, then a site with its data, then fewer tasks in all.
 """
 
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from heapq import heapify, heappop, heapreplace
+from itertools import chain, filterfalse
 from typing import Protocol
 
 from manager.scheduler.filters import UNLIMITED, Filter
@@ -25,6 +26,11 @@ class Ranking:
     filters: Sequence[Filter]
     service_tasks: Mapping[NodeLoad, int]
     failing: Mapping[NodeLoad, int]
+    data_sites: Collection[int] = ()
+
+    def is_far(self, load: NodeLoad) -> bool:
+        """Whether the service's data is in other sites than the node."""
+        return bool(self.data_sites and load.node and load.node.site not in self.data_sites)
 
     def room(self, load: NodeLoad) -> int:
         """How many more of these tasks the node can take."""
@@ -44,7 +50,8 @@ def ranked(order: NodesByTasks, ranking: Ranking) -> Iterator[NodeLoad]:
     """
     service_tasks, failing = ranking.service_tasks, ranking.failing
     taken: list[tuple[NodeLoad, int]] = []
-    for load in order:
+    near_first = chain(filterfalse(ranking.is_far, order), filter(ranking.is_far, order))
+    for load in near_first if ranking.data_sites else order:
         if load in service_tasks or load in failing:
             continue
         room = ranking.room(load)
@@ -58,22 +65,22 @@ def _compared(
     order: NodesByTasks, ranking: Ranking, taken: list[tuple[NodeLoad, int]]
 ) -> Iterator[NodeLoad]:
     service_tasks, failing = ranking.service_tasks, ranking.failing
-    heap: list[tuple[int, int, int, int, int, NodeLoad]] = [
-        (0, 1, load.tasks + 1, number, room, load)
+    heap: list[tuple[int, int, bool, int, int, int, NodeLoad]] = [
+        (0, 1, ranking.is_far(load), load.tasks + 1, number, room, load)
         for number, (load, room) in enumerate(taken)
         if room
     ]
     others = [load for load in {**service_tasks, **failing} if load in order]
     for number, load in enumerate(others, len(taken)):
         if room := ranking.room(load):
-            count = service_tasks.get(load, 0)
-            heap.append((failing.get(load, 0), count, load.tasks, number, room, load))
+            count, is_far = service_tasks.get(load, 0), ranking.is_far(load)
+            heap.append((failing.get(load, 0), count, is_far, load.tasks, number, room, load))
     heapify(heap)
     while heap:
-        failures, count, tasks, number, room, load = heap[0]
+        failures, count, is_far, tasks, number, room, load = heap[0]
         yield load
         if room > 1:
-            heapreplace(heap, (failures, count + 1, tasks + 1, number, room - 1, load))
+            heapreplace(heap, (failures, count + 1, is_far, tasks + 1, number, room - 1, load))
         else:
             heappop(heap)
 
@@ -83,8 +90,8 @@ class _Branch(Protocol):
 
     tasks: int
     """The number of the service's tasks in it."""
-    least: int
-    """The number of tasks on its least loaded node, which breaks ties."""
+    least: tuple[bool, int]
+    """Whether it is far from the data, and the number of tasks on its least loaded node. They break ties."""
 
     def take(self) -> NodeLoad | None:
         """The node for the next task; None if there is no room."""
@@ -95,7 +102,7 @@ class _LeafBranch:
     """The nodes with the same values of all spread keys."""
 
     def __init__(self, order: NodesByTasks, ranking: Ranking, tasks: int) -> None:
-        self.tasks, self.least = tasks, order.least
+        self.tasks, self.least = tasks, (all(map(ranking.is_far, order)), order.least)
         self._nodes = ranked(order, ranking)
 
     def take(self) -> NodeLoad | None:

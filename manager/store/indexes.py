@@ -336,6 +336,8 @@ def networks_of(service: Service) -> Iterable[str]:
 
 
 TROUBLED, SUSPECT = "troubled", "suspect"
+SURVEYED, ANCHOR = "surveyed", "anchor"
+"""A node that has a site or reports a distant node; the anchor of a site."""
 
 
 def report_keys(node: Node) -> Iterator[str]:
@@ -346,6 +348,10 @@ def report_keys(node: Node) -> Iterator[str]:
     is_undecided = report.silent or report.encrypted_awaited
     if faults or report.unreachable or report.encrypted_unreachable or is_undecided:
         yield TROUBLED
+    if node.site or report.distances.far:
+        yield SURVEYED
+    if node.is_anchor:
+        yield ANCHOR
 
 
 def hosts_of(service: Service) -> Iterable[str]:

@@ -20,7 +20,7 @@ from common.model.swarm_time import SWARM_TIME_ID, WALL_TIME, SwarmTime
 from common.model.task import Task, TaskState, slot_name, task_name
 from common.model.volume import VolumeCopy, VolumeMove
 from common.text.matches import listed
-from manager.store.indexes import MANY_LABELS, Names, hosts_of, image_word, wildcards_over
+from manager.store.indexes import ANCHOR, MANY_LABELS, Names, hosts_of, image_word, wildcards_over
 from manager.store.kinds import KINDS, StoredObject, SwarmTables
 from manager.store.queries import BackupQueries, RestoreQueries, VolumeQueries
 from manager.store.watch import Changed
@@ -77,6 +77,10 @@ class State(SwarmTables):
     def cluster(self) -> Cluster | None:
         """The cluster object; None before the swarm is initialized."""
         return next(iter(self.clusters.values()), None)
+
+    def has_sites(self) -> bool:
+        """Whether the nodes that are up form several sites."""
+        return len(self.nodes_by_report.of(ANCHOR)) > 1
 
     def tasks_of_service(self, service_id: str) -> Collection[Task]:
         """The tasks of a service, which may be deleted already."""

@@ -8,6 +8,7 @@ from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.network.data_path import stand_in_text
 from common.protocol.network_records import EndpointRecord, NetworkRecord, Record, ServiceRecord
 from common.system.untracked import untrack
+from worker.balancer.slots import nearby_of
 from worker.balancer.table import INLINE_BACKENDS_MAX, Backend, PublishedPort, key_of
 from worker.balancer.unreachable_nodes import SuspectedEndpoint, is_backend
 
@@ -115,20 +116,24 @@ def published(records: Collection[Record]) -> ServicePorts:
     serving = [endpoint for endpoint in tasks if endpoint.is_serving]
     lost = [endpoint for endpoint in tasks if endpoint.is_lost]
     suspected = [endpoint for endpoint in tasks if isinstance(endpoint, SuspectedEndpoint)]
-
+    nearby = nearby_of(service)
+    near = nearby.stand_ins() if nearby.connections_max else ()
     targets = _TargetPorts()
 
     def made(ports: Iterable[PortConfig]) -> Iterator[PublishedPort]:
         for port in ports:
             if port.publish_mode is PublishMode.INGRESS and port.published_port:
+                backends = _backends(serving, port, targets)
                 yield PublishedPort(
                     protocol=port.protocol,
                     port=port.published_port,
-                    backends=_backends(serving, port, targets),
+                    backends=backends,
                     client_address=port.client_address,
                     is_sticky=service is not None and service.is_sticky,
                     lost=_backends(lost, port, targets),
                     suspected=_backends(suspected, port, targets),
+                    nearby=tuple(backend for backend in backends if backend.address in near),
+                    nearby_connections_max=nearby.connections_max,
                 )
 
     own = service.ports if service else ()

@@ -15,7 +15,7 @@ from dataclasses import replace
 
 from common.model.endpoint import ClientAddress, Protocol
 from common.network.host_ports import EVERYWHERE4, EVERYWHERE6
-from worker.balancer.slots import chosen_slot
+from worker.balancer.slots import dnat_to
 from worker.balancer.table import Key, PublishedPort, key_of
 from worker.kernel.nft import elements
 from worker.kernel.nft.elements import Element, commands
@@ -300,17 +300,13 @@ def _rules(table: str, key: Key, port: PublishedPort) -> list[str]:
 
 def _spread(port: PublishedPort) -> list[str]:
     """A rule for each family that has backends; the kernel passes over the one of the other."""
-    rules = []
+    rules, protocol = [], f"meta l4proto {port.protocol.value}"
+    if nearby := [f"{address} . {number}" for address, number in port.nearby]:
+        rules.append(f"{protocol} ct count {port.nearby_connections_max} {dnat_to('ip', nearby)}")
     for family, is_ipv6 in (("ip", False), ("ip6", True)):
-        backends = [one for one in port.backends if one.is_ipv6 is is_ipv6]
-        slots = ", ".join(
-            f"{slot} : {backend.address} . {backend.port}" for slot, backend in enumerate(backends)
-        )
-        if backends:
-            by = chosen_slot(family, len(backends), is_sticky=port.is_sticky)
-            rules.append(
-                f"meta l4proto {port.protocol.value} dnat {family} to {by} map {{ {slots} }}"
-            )
+        backends = (backend for backend in port.backends if backend.is_ipv6 is is_ipv6)
+        if targets := [f"{address} . {number}" for address, number in backends]:
+            rules.append(f"{protocol} {dnat_to(family, targets, is_sticky=port.is_sticky)}")
     return rules
 
 

@@ -1,9 +1,38 @@
 """Slots: the numbered backends that nftables distributes new connections over."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from common.network.data_path import stand_in_text
+from common.protocol.network_records import Record, ServiceRecord
 
 _STICKY_SEED = "0x7377726d"
 """Any; the same on all nodes and after a restart."""
+
+
+class Nearby(NamedTuple):
+    """The tasks that this node prefers, until so many requests or connections are open."""
+
+    addresses: frozenset[str] = frozenset()
+    requests_max: int = 0
+    connections_max: int = 0
+
+    def stand_ins(self) -> set[str]:
+        """Where the host reaches them on the ingress network."""
+        return {stand_in_text(address) for address in self.addresses if ":" not in address}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NearbyService(ServiceRecord):
+    """A service as this node sees it. Never sent over the network."""
+
+    nearby: Nearby
+
+
+def nearby_of(record: Record | None) -> Nearby:
+    """The preferred tasks of a service, if any."""
+    return record.nearby if isinstance(record, NearbyService) else Nearby()
 
 
 class Slots:
@@ -42,3 +71,9 @@ def chosen_slot(ip: str, count: int, *, is_sticky: bool) -> str:
     if is_sticky and count > 1:  # A hash by one slot alone is refused by the kernel.
         return f"jhash {ip} saddr mod {count} seed {_STICKY_SEED}"
     return f"numgen inc mod {count}"
+
+
+def dnat_to(ip: str, targets: Sequence[str], *, is_sticky: bool = False) -> str:
+    """The statement that distributes connections over these targets."""
+    slots = ", ".join(f"{slot} : {target}" for slot, target in enumerate(targets))
+    return f"dnat {ip} to {chosen_slot(ip, len(targets), is_sticky=is_sticky)} map {{ {slots} }}"

@@ -48,6 +48,9 @@ class PublishedPort:
     """Backends on nodes that are down: connections to them are reset, while those to other removed backends go on."""
     suspected: tuple[Backend, ...] = ()
     """Backends on nodes that do not answer while others do: UDP flows that they have answered go on."""
+    nearby: tuple[Backend, ...] = ()
+    """The backends that get all connections, while at most ``nearby_connections_max`` are open."""
+    nearby_connections_max: int = 0
 
     @property
     def uses_proxy_protocol(self) -> bool:

@@ -10,7 +10,7 @@ Before 1.0.3, nftables accepts no plain integer in a concatenation, so the slot 
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from worker.balancer.slots import chosen_slot
+from worker.balancer.slots import Nearby, chosen_slot, dnat_to
 
 CHAIN_PREFIX = "virtual-"
 IN, REFUSED, HAIRPIN = "virtual-in", "virtual-refused", "virtual-hairpin"
@@ -25,7 +25,7 @@ Forwarding = tuple[Address, Address]
 Row = tuple[str, str]
 """The key of a row: a map or set with an element's key, or a chain with ""."""
 Rows = Mapping[Row, str]
-"""An element's value, "" in a set; a chain's only rule."""
+"""An element's value, "" in a set; a chain's rules, one on each line."""
 
 
 def frame(table: str) -> str:
@@ -58,7 +58,9 @@ def frame(table: str) -> str:
     return _joined(commands)
 
 
-def spread(address: Address, count: int, *, is_sticky: bool) -> Mapping[Row, str | None]:
+def spread(
+    address: Address, count: int, *, is_sticky: bool, nearby: Nearby | None = None
+) -> Mapping[Row, str | None]:
     """The rows that distribute a virtual IP over ``count`` slots, or refuse if there are none.
 
     None: a row to delete.
@@ -67,6 +69,9 @@ def spread(address: Address, count: int, *, is_sticky: bool) -> Mapping[Row, str
     ip = _ip(version)
     by = chosen_slot(ip, count, is_sticky=is_sticky)
     rule = f"meta mark set {by} dnat {ip} to {ip} daddr . meta mark map @slots{version}"
+    if nearby and nearby.connections_max:
+        near = sorted(task for task in nearby.addresses if version_of(task) == version)
+        rule = f"ct count {nearby.connections_max} {dnat_to(ip, near)}\n{rule}" if near else rule
     return {
         (f"idle{version}", address): None if count else "",
         (f"vips{version}", address): f"goto {chain}" if count else None,
@@ -125,14 +130,15 @@ def _by_set(rows: Rows) -> Mapping[str, Mapping[str, str]]:
 def _chain(name: str, *, is_there: bool, rule: str) -> list[str]:
     return [
         f"flush chain {name}" if is_there else f"add chain {name}",
-        f"add rule {name} {rule}" if rule else f"delete chain {name}",
+        *([f"add rule {name} {line}" for line in rule.splitlines()] or [f"delete chain {name}"]),
     ]
 
 
 def faults(listing: str, wanted: Rows) -> Iterator[str]:
     """Differences between the table, as nft lists it, and the wanted rows, as text."""
     rules, found = read_listing(listing)
-    expected = {**_RULES_OF_FRAME, **{name: 1 for name, key in wanted if not key}}
+    chains = {name: len(value.splitlines()) for (name, key), value in wanted.items() if not key}
+    expected = {**_RULES_OF_FRAME, **chains}
     for name, count in expected.items():
         if rules.get(name, -1) != count:
             yield f"chain {name} was modified"

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from common.protocol.network_records import EndpointRecord, Record, ServiceRecord
-from worker.balancer.slots import Slots
+from worker.balancer.slots import Nearby, Slots, nearby_of
 from worker.balancer.unreachable_nodes import SuspectedEndpoint
 from worker.balancer.virtual_rules import (
     Address,
@@ -26,6 +26,7 @@ class _Virtual:
 
     service_id: str
     is_sticky: bool
+    nearby: Nearby
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,7 +190,9 @@ class VirtualTable:
             if virtual.is_sticky:
                 for slot, task in enumerate(sorted(service.tasks, key=_packed)):
                     self._set(slot_row(address, slot), task)
-            how = spread(address, len(service.tasks), is_sticky=virtual.is_sticky)
+            how = spread(
+                address, len(service.tasks), is_sticky=virtual.is_sticky, nearby=virtual.nearby
+            )
             for row, value in how.items():
                 self._set(row, value)
         if not service.addresses and not len(service.tasks):
@@ -208,7 +211,7 @@ def _roles(record: Record | None, node_id: str) -> Iterator[tuple[Address, _Role
     match record:
         case ServiceRecord(service_id=service_id, is_sticky=is_sticky):
             for address in record.virtual_ips:
-                yield _plain(address), _Virtual(service_id, is_sticky)
+                yield _plain(address), _Virtual(service_id, is_sticky, nearby_of(record))
         case EndpointRecord(service_id=service_id) if service_id:
             for address in record.addresses:
                 if record.is_serving:

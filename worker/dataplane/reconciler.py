@@ -4,13 +4,16 @@ import asyncio
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple, Never, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Never, Protocol
 
 from common.engine_api.network_report import NetworkReport, digest
 from common.errors import SwarmdError, SystemFailureError
-from common.protocol.network_records import Record
+from common.protocol.network_records import NodeRecord, Record
 from common.system.clock import Clock, until_tick
 from worker.balancer.unreachable_nodes import EffectiveRecords
+
+if TYPE_CHECKING:
+    from worker.balancer.nearby import NearbyTasks
 from worker.kernel.net.failures import NetworksError
 
 CHECK_SECONDS = 30.0
@@ -95,6 +98,8 @@ class Dataplane:
         """As the managers sent them."""
         self._effective = EffectiveRecords(node_id)
         """As the parts get them: tasks on unreachable nodes are marked."""
+        self._node_id = node_id
+        self._nearby: NearbyTasks | None = None
         self._lock = asyncio.Lock()
         self.on_failures: Callable[[Sequence[Failure]], None] = lambda _: None
         """Called with all lasting failures when they change."""
@@ -200,9 +205,20 @@ class Dataplane:
             kept.failures = failures
             self.on_failures([failure for state in self._parts for failure in state.failures])
 
+    def _prefer_nearby(self, changed: Collection[str]) -> Collection[str]:
+        records = self._effective.records
+        nodes = (record for record in map(records.get, changed) if isinstance(record, NodeRecord))
+        if self._nearby is None and any(node.site for node in nodes):
+            from worker.balancer.nearby import NearbyTasks  # noqa: PLC0415 - only with sites
+            from worker.kernel.nft.connection_count import can_count_connections  # noqa: PLC0415 - likewise
+
+            self._nearby, changed = NearbyTasks(self._node_id, can_count_connections), records
+        return self._nearby.update(records, changed) if self._nearby else ()
+
     async def _sync_all(self, changed: Collection[str]) -> None:
+        services = self._prefer_nearby(changed)
         for kept in self._parts:
-            kept.pending.update(changed)
+            kept.pending.update(changed, services)
         await self._sync_parts(self._parts)
 
     async def _sync_parts(self, parts: Sequence[_PartState]) -> None:

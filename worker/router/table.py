@@ -12,10 +12,12 @@ from common.protocol.network_records import (
     CertificateRecord,
     EndpointRecord,
     HostRecord,
+    NetworkRecord,
     Record,
     RouterRecord,
     ServedRoute,
 )
+from worker.balancer.slots import Nearby, nearby_of
 from worker.router.pool import Upstream
 
 FORMER_OWNERS_MAX: Final = 3
@@ -61,6 +63,8 @@ class RouteTable:
         """By host and path: the services whose waiting requests continue at the present owner of that route."""
         self.tasks: dict[str, EndpointRecord] = {}
         """By the address at which the router reaches them."""
+        self.nearby: dict[str, Nearby] = {}
+        """By service, if this node prefers some of its tasks."""
 
     def update(self, records: Mapping[str, Record], changed: Collection[str]) -> Touched:
         """Takes in changed records."""
@@ -87,8 +91,21 @@ class RouteTable:
                         with_changed_tasks.add(one.service_id)
                 self._put_endpoint(key, record, touched)
         self._is_saved = is_saved
+        with_changed_tasks.update(self._put_nearby(records, changed))
         self._touch_services(was_queued, with_changed_tasks, touched)
         return touched
+
+    def _put_nearby(self, records: Mapping[str, Record], changed: Collection[str]) -> Iterator[str]:
+        """Yields the services whose nearby tasks have changed."""
+        for key in (key for key in changed if key.startswith("service/")):
+            _, network_id, service_id = key.split("/")
+            network = records.get(f"network/{network_id}")
+            if isinstance(network, NetworkRecord) and network.network.spec.ingress:
+                before, nearby = self.nearby.pop(service_id, Nearby()), nearby_of(records.get(key))
+                if nearby.addresses:
+                    self.nearby[service_id] = nearby
+                if nearby != before:
+                    yield service_id
 
     def _touch_services(
         self, was_queued: Mapping[str, bool], with_changed_tasks: Collection[str], touched: Touched

@@ -6,9 +6,11 @@ from pathlib import Path
 
 from common.protocol.network_records import RouterRecord
 from common.routes.hosts import is_wildcard
+from worker.balancer.slots import Nearby
 from worker.router import config, maps
 from worker.router.map_sources import NODE, PEERS, MapSources
-from worker.router.pool import Commands, Pool
+from worker.router.pool import Commands, Pool, Upstream
+from worker.router.rules import spill_over
 from worker.router.rules.terms import Machine
 from worker.router.runtime_api import AWAIT_THREADS
 from worker.router.table import RouteTable, Touched
@@ -24,12 +26,16 @@ class WorkerState:
             host: sources.entries_of(host, self.pool) for host in (NODE, PEERS, *table.hosts)
         }
         self._settings = _fixed(settings)
-        self._extras = config.extras_for(table.hosts.values())
+        self._extras = config.extras_for(table.hosts.values(), has_nearby=bool(table.nearby))
+        self._spill: dict[str, maps.Entries] = {}
+        """By backend. A spare one keeps its entries until it gets another service."""
+        for upstream in table.upstreams():
+            self._prefer_nearby(table, upstream)
 
     def write(self, directory: Path, machine: Machine, number: int) -> None:
         """Writes the configuration, the maps and the scripts for the worker with this number."""
         lines: dict[str, list[str]] = {name: [] for name in maps.ALL}
-        for entries in self._entries.values():
+        for entries in (*self._entries.values(), *self._spill.values()):
             for (name, key), value in entries.items():
                 lines[name].append(f"{key} {value}\n")
         files = {name: "".join(found) for name, found in lines.items()} | config.SCRIPTS
@@ -46,7 +52,9 @@ class WorkerState:
     def has_extras_for(self, table: RouteTable, touched: Touched) -> bool:
         """Whether its configuration has what the changed routes need."""
         changed = [table.hosts[host] for host in touched.hosts if host in table.hosts]
-        pairs = zip(self._extras, config.extras_for(changed), strict=True)
+        pairs = zip(
+            self._extras, config.extras_for(changed, has_nearby=bool(table.nearby)), strict=True
+        )
         return all(has or not needs for has, needs in pairs)
 
     def assign(self, table: RouteTable, touched: Touched, now: float) -> tuple[Commands, set[str]]:
@@ -62,11 +70,20 @@ class WorkerState:
                 has_canaries = upstream != upstream.canary and table.routes_to(upstream.canary)
                 canaries = table.targets(upstream.canary) if has_canaries else ()
                 pool.assign(upstream, table.targets(upstream), now, servers, canaries)
+                servers.before.extend(self._prefer_nearby(table, upstream))
             else:
                 pool.release(upstream, now, servers)
             if pool.name_of(upstream) != before:
                 hosts.update(host for host, _ in routes)
         return servers, hosts
+
+    def _prefer_nearby(self, table: RouteTable, upstream: Upstream) -> list[str]:
+        (backend,) = self.pool.backends_of((upstream,))
+        nearby = table.nearby.get(upstream.service_id, Nearby())
+        weights, former = backend.prefer(nearby.stand_ins()), self._spill.pop(backend.name, {})
+        if backend.nearby:
+            self._spill[backend.name] = spill_over.entries_of(backend, nearby.requests_max)
+        return [*weights, *maps.commands(former, self._spill.get(backend.name, {}))]
 
     def commands(self, sources: MapSources, servers: Commands, hosts: Iterable[str]) -> list[str]:
         """Updates the entries. Returns their commands, between those for the slots."""

@@ -242,6 +242,8 @@ def _lines(node: dict[str, Any]) -> Iterator[str]:
     yield from _labels_shown("Labels:", spec.get("Labels"))
     yield f"Hostname:\t\t{description.get('Hostname', '')}"
     yield f"Joined at:\t\t{node['CreatedAt']}"
+    if site := node.get("SwarmdSite"):
+        yield f"Site:\t\t\t{site}"
     yield "Status:"
     yield f" State:\t\t\t{node['Status']['State'].title()}"
     if node["Status"].get("Message"):

@@ -186,6 +186,8 @@ def render_node(node: Node, standing: ManagerStatus | None = None) -> Json:
     fault = node.description.disk_fault
     if fault and node.status.state is NodeState.READY:
         result["Status"]["Message"] = fault
+    if node.site:
+        result["SwarmdSite"] = node.site
     if standing is not None:
         result["ManagerStatus"] = render(standing)
     return result

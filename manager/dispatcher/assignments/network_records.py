@@ -48,6 +48,7 @@ from common.protocol.record_checksums import RecordSum
 from common.routes.hosts import is_wildcard, wildcard_of
 from common.routes.labels import LABEL, routed_ports
 from common.services.service_labels import client_address_of, is_sticky
+from common.services.service_volumes import mounts_volumes
 from common.services.template import expand, facts_of
 from manager.dispatcher.assignments import route_records
 from manager.dispatcher.assignments.diffs import (
@@ -74,8 +75,8 @@ LONG_PORTS_LENGTH_MIN: Final = 64
 LONG_PORTS_MAX: Final = 16
 """How many long lists of ports are cached."""
 _NOTHING: Mapping[str, Record] = MappingProxyType({})
-_Probing = tuple[int, tuple[str, ...], TrafficStage]
-_NO_PROBING: Final = 0, (), TrafficStage.PLAIN
+_Probing = tuple[int, tuple[str, ...], TrafficStage, bool]
+_NO_PROBING: Final = 0, (), TrafficStage.PLAIN, False
 
 
 Before = Mapping[str, Record | None]
@@ -118,7 +119,8 @@ class RecordTable:
         self._users: dict[Transport, set[str]] = {transport: set() for transport in Transport}
         """The networks that use each transport."""
         self._probing: _Probing = _NO_PROBING
-        """The port, the transports and the stage in the records of nodes."""
+        """The port, the transports, the stage and ``finds_sites`` in the records of nodes."""
+        self._has_sites = False
         self._see_everything()
         self._touched = {}
 
@@ -148,7 +150,7 @@ class RecordTable:
 
     def _see_everything(self) -> None:
         state = self._state
-        self._features = _features_of(state)
+        self._features, self._has_sites = _features_of(state), state.has_sites()
         self._users = {transport: set() for transport in Transport}
         self._see_networks()
         self._see_probing(is_new=True)
@@ -191,8 +193,10 @@ class RecordTable:
 
         The store may be ahead of these changes: records are computed from the present state.
         """
-        has_nodes = False
+        has_nodes, moved = False, list[Service]()
         for item in items:
+            if self._has_sites:
+                moved += _with_moved_data(item, self._state)
             self._look_again(item.new or item.old)
             if isinstance(item.new or item.old, Node):
                 has_nodes = True
@@ -201,6 +205,7 @@ class RecordTable:
         if has_nodes or not self._hosts_of.keys().isdisjoint(self._undecided):
             self._see_withdrawn()
         self._see_probing()
+        self._see_sites(moved)
         self._see_expectations()
         touched, self._touched = self._touched, {}
         return touched
@@ -306,14 +311,24 @@ class RecordTable:
             if stage := cluster.traffic.stage:
                 plain = () if stage is TrafficStage.ENCRYPTED else (Transport.VXLAN.value,)
                 used = (*plain, Transport.WIREGUARD.value)
-            self._probing = cluster.data_path_port, used, stage
+            self._probing = cluster.data_path_port, used, stage, cluster.traffic.prefers_nearby
         if is_new or before != self._probing:
             for node in self._state.nodes.values():
                 self._see_node(node.id)
 
+    def _see_sites(self, moved: Collection[Service]) -> None:
+        state, had_sites = self._state, self._has_sites
+        self._has_sites = state.has_sites()
+        if moved or had_sites != self._has_sites:
+            from manager.volumes.data_sites import affected_by  # noqa: PLC0415 - only with sites
+
+            affected = affected_by(state, moved) if had_sites == self._has_sites else state.services
+            for service_id in sorted(affected):
+                self._see_service(service_id)
+
     def _see_node(self, node_id: str) -> None:
         nodes = self._state.nodes
-        records = _of_node(nodes.get(node_id), *self._probing)
+        records = _of_node(nodes.get(node_id), self._probing)
         self._renew("node", node_id, (with_connectivity(record, nodes) for record in records))
 
     def _see_service(self, service_id: str) -> None:
@@ -463,9 +478,8 @@ def _features_of(state: State) -> Collection[str]:
     return cluster.features if cluster else ()
 
 
-def _of_node(
-    node: Node | None, probe_port: int, transports: Iterable[str], stage: TrafficStage
-) -> Iterator[NodeRecord]:
+def _of_node(node: Node | None, probing: _Probing) -> Iterator[NodeRecord]:
+    probe_port, transports, stage, finds_sites = probing
     if node is None or not node.number:
         return
     address = _underlay_address(node.description.data_path_address or node.status.addr)
@@ -483,6 +497,9 @@ def _of_node(
             probe_port=probe_port,
             probed_transports=tuple(name for name in transports if key or name == Transport.VXLAN),
             stage=stage,
+            finds_sites=finds_sites,
+            site=node.site,
+            is_anchor=node.is_anchor,
         )
 
 
@@ -509,6 +526,23 @@ def _of_network(network: Network | None, state: State) -> Iterator[Record]:
         )
 
 
+def _with_moved_data(item: Changed, state: State) -> Iterable[Service]:
+    """The services whose data may now be in other sites, or be used by other services."""
+    old, new = item.old, item.new
+    tasks: Iterable[Task] = ()
+    match new or old:
+        case Service():
+            return (service for service in (old, new) if isinstance(service, Service))
+        case Task() as task:
+            tasks = (task,)
+        case Node(id=node_id):
+            tasks = state.tasks_of_node(node_id)
+        case _:
+            pass
+    services = filter(None, map(state.services.get, {task.service_id for task in tasks}))
+    return (service for service in services if mounts_volumes(service.spec.task_template))
+
+
 def _has_networks(service: Service) -> bool:
     spec = service.spec
     return bool(spec.task_template.networks or spec.networks or service.endpoint.virtual_ips)
@@ -527,6 +561,11 @@ def _of_service(service: Service | None, state: State) -> Iterator[Record]:
         if address.addr:
             plain = address.addr.partition("/")[0]
             addresses.setdefault(address.network_id, []).append(plain)
+    locality = None
+    if state.has_sites():
+        from manager.volumes.data_sites import locality_of  # noqa: PLC0415 - only with sites
+
+        locality = locality_of(state, service)
     for network_id, virtual_ips in addresses.items():
         network = state.networks.get(network_id)
         yield ServiceRecord(
@@ -540,6 +579,7 @@ def _of_service(service: Service | None, state: State) -> Iterator[Record]:
             ports=_ports(service.endpoint.ports, service.spec.labels)
             if network is not None and network.spec.ingress
             else (),
+            locality=locality,
         )
 
 

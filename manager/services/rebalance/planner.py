@@ -2,7 +2,8 @@
 
 The spread is the sum of the squared task counts, compared level by level: first per branch of each spread preference,
 then per node. A move must make it strictly smaller, so moves cannot undo each other. After a swarm restore a last
-level counts the tasks of all services, so that single replicas spread too.
+level counts the tasks of all services, so that single replicas spread too. Among equal spreads, the one with more
+tasks in the sites of the service's data is better.
 """
 
 from collections import Counter
@@ -33,6 +34,7 @@ from manager.scheduler.requirements import Requirements
 from manager.services.reachability import nodes_to_avoid
 from manager.store.changes import Change, Update
 from manager.store.state import State
+from manager.volumes.data_sites import data_sites
 
 MOVES_MAX: Final = 100
 """Per plan, so that it fits into one entry."""
@@ -145,6 +147,7 @@ class _Spread:
         totals: Counter[str] | None,
     ) -> None:
         self._nodes, self._totals = state.nodes, totals
+        self._data_sites = data_sites(state, service) if state.has_sites() else ()
         self._requirements = Requirements()
         successor = replace(tasks[0], spec=service.spec.task_template)
         self._requirement = requirement = self._requirements.of(successor)
@@ -188,7 +191,10 @@ class _Spread:
             self._counts[part] += count
 
     def _weight(self, path: Path) -> tuple[int, ...]:
-        return tuple(self._counts[part] for part in _beginnings(path))
+        return *(self._counts[part] for part in _beginnings(path)), self._is_far(path)
+
+    def _is_far(self, path: Path) -> bool:
+        return self._nodes[path[-1]].site not in self._data_sites
 
     def next_move(self) -> Move | None:
         """The move from the fullest node that has a better target; it counts from now on."""
@@ -200,7 +206,7 @@ class _Spread:
             # The best one, not the first: a task that has arrived cannot move again in this plan.
             gains = {one: self._gains(source, one) for one in candidates if one}
             target = max(gains, key=gains.__getitem__, default=None)
-            if target is not None and gains[target] > (0,) * len(source):
+            if target is not None and gains[target] > (0,) * len(gains[target]):
                 return self._move(source, target)
         return None if self._totals is None else self._next_by_totals(self._totals, targets)
 
@@ -239,7 +245,8 @@ class _Spread:
         """How much a move improves each level: the target must have at least two tasks fewer for a gain."""
         levels = zip(_beginnings(source), _beginnings(target), strict=True)
         counts = self._counts
-        return tuple(0 if old == new else counts[old] - counts[new] - 1 for old, new in levels)
+        spread = (0 if old == new else counts[old] - counts[new] - 1 for old, new in levels)
+        return *spread, self._is_far(source) - self._is_far(target)
 
     def _move(self, source: Path, target: Path) -> Move:
         task = self._movable[source].pop()

@@ -62,7 +62,7 @@ class Frames:
         """How long ago the kernel got the last received frame. It stamps frames only after the first call."""
         stamp = fcntl.ioctl(self._socket, _SIOCGSTAMPNS, bytes(_TIMESPEC.size))
         seconds, nanoseconds = _TIMESPEC.unpack(stamp)
-        return max(time.time() - float(seconds + nanoseconds / 1e9), 0.0)
+        return max(time.time() - float(seconds + nanoseconds / 1e9), 0.0)  # noqa: TID251 - the clock of the stamp
 
     def dropped(self) -> int:
         """The frames that did not fit into the buffer since the last call."""
