@@ -8,7 +8,6 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from common.access.caller import ROOT, Caller, needs_admin
-from common.access.error_redaction import error_filter
 from common.errors import UnauthorizedError
 from common.model.access import AccessRole
 
@@ -47,7 +46,11 @@ def redacted_json(request: web.Request, data: bytes) -> bytes:
     The application calls it for whole responses; a handler calls it for each part of a stream with such errors.
     """
     caller = request.get(CALLER)
-    return data if caller is None or caller.is_admin else error_filter(caller)(data)
+    if caller is None or caller.is_admin:
+        return data
+    from common.access.error_redaction import error_filter  # noqa: PLC0415 - only with credentials
+
+    return error_filter(caller)(data)
 
 
 def guarded(handler: Handler, permission: Permission) -> Handler:

@@ -27,7 +27,6 @@ from common.system.quarantine import Quarantine
 from worker.images.archive import BadArchiveError
 from worker.images.blobs import Blobs, digest_of_file
 from worker.images.config import ImageConfig, parse_config
-from worker.images.inheritance import write_inherited
 from worker.images.integrity import (
     FILES,
     IMPLICIT,
@@ -498,6 +497,8 @@ class ContentStore:
         chain = diff_ids[: len(lists)]
         *_, chain_id = _chain_ids(chain)
         if chain_id not in self._inherited:
+            from worker.images.inheritance import write_inherited  # noqa: PLC0415 - only for a new image
+
             made, place = workspace.path / _INHERITED, lists[-1].with_name(_INHERITED) / chain_id
             made.mkdir()
             made.chmod(0o755)

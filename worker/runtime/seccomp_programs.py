@@ -9,7 +9,6 @@ from typing import Any, Final
 from worker.kernel import libseccomp
 from worker.kernel.libseccomp import Condition, Filter, compile_filter, native_architecture
 from worker.runtime.seccomp import Machine, filter_for
-from worker.runtime.seccomp_default import DEFAULT_PROFILE
 
 UNCONFINED = "unconfined"
 BUILTIN = "builtin"
@@ -46,6 +45,8 @@ def seccomp_filter(profile: str, capabilities: frozenset[str]) -> Filter:
         NotImplementedHereError: it wants what is not offered.
     """
     if profile in ("", BUILTIN):
+        from worker.runtime.seccomp_default import DEFAULT_PROFILE  # noqa: PLC0415 - only with containers
+
         return filter_for(DEFAULT_PROFILE, capabilities, this_machine())
     from worker.runtime.seccomp_json import parse_profile  # noqa: PLC0415 - only with a custom profile
 

@@ -4,8 +4,6 @@ import os
 
 from worker.kernel.cgroup.interface import RT_RUNTIME, find_hierarchies, read_text
 from worker.kernel.cgroup.parent import GroupNames
-from worker.kernel.cgroup.v1 import CgroupsV1
-from worker.kernel.cgroup.v2 import CgroupsV2
 
 TYPE_CHECKING = False  # as in cgroupfs: the supervisor does not load typing
 if TYPE_CHECKING:
@@ -27,8 +25,12 @@ def open_cgroups(parent: str, mountinfo: str = "", *, links: str = "") -> "Cgrou
     if not relative or ".." in relative.split("/"):
         raise OSError(22, f"the cgroup parent {parent!r} is not a valid cgroup path")
     if found.controllers.get("memory") or found.controllers.get("pids"):
+        from worker.kernel.cgroup.v1 import CgroupsV1  # noqa: PLC0415 - a host has only one version
+
         return CgroupsV1(found, relative, GroupNames(links))
     if found.unified:
+        from worker.kernel.cgroup.v2 import CgroupsV2  # noqa: PLC0415 - likewise
+
         return CgroupsV2(found.unified, relative, GroupNames(links))
     raise OSError(2, "no cgroup file system is mounted on /sys/fs/cgroup")
 
