@@ -115,6 +115,7 @@ class ClusterNetworks:
         self.virtual.set_node_id(node_id)
         self._encryption.set_node_id(node_id)
         self._probes = probes = Probes(self._exec_root, self.overlays, self._clock)
+        self._encryption.on_new_path = probes.measure
         parts: Mapping[str, Part] = {
             "encryption": self._encryption,
             "overlay": self.overlays,
@@ -132,7 +133,11 @@ class ClusterNetworks:
                 for kept in (dataplane, self._encryption, self.virtual)
             ]
             running.append(
-                group.create_task(detect_failures(dataplane.peers, dataplane.suspect, self._clock))
+                group.create_task(
+                    detect_failures(
+                        dataplane.peers, dataplane.suspect, self._clock, self._encryption.namespace
+                    )
+                )
             )
             running.append(group.create_task(probes.run(self._on_probed)))
             try:
@@ -185,7 +190,7 @@ class ClusterNetworks:
 
     def _can_be(self, network: Network) -> bool:
         """Whether this node may have the network: an encrypted one only with WireGuard."""
-        return self._encryption.is_available or not network.is_encrypted
+        return self._encryption.is_available or not self.overlays.is_encrypted(network)
 
     def close(self) -> None:
         """Closes open descriptors; the kernel's state stays."""

@@ -61,7 +61,7 @@ LOADED_ON_FIRST_USE = {
     "manager.api.services", "manager.api.logs", "manager.api.trust", "manager.status.problems.survey", "difflib",
     "common.specs.service_spec", "manager.api.parse.cluster_spec", "manager.api.parse.references",
     "manager.orchestrator.label_settings", "manager.volumes.old_copies", "cli.swarmd.node.init", "cli.swarmd.node.join",
-    "worker.build.context.files", "worker.images.registry.upload", "worker.network.encryption.userspace",
+    "worker.build.context.files", "worker.images.registry.upload", "worker.network.encryption.peers",
     "manager.orchestrator.jobs", "manager.services.stacks.releases", "manager.services.stacks.history",
     "manager.api.render.objects", "manager.api.client_store", "worker.runtime.seccomp_json",
 }  # fmt: skip

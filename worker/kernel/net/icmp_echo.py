@@ -20,7 +20,9 @@ READ_MAX = 10_000
 class Echo:
     """A raw socket of one address family, for requests with this ``identifier``."""
 
-    def __init__(self, family: socket.AddressFamily, identifier: int, device: str = "") -> None:
+    def __init__(
+        self, family: socket.AddressFamily, identifier: int, device: str = "", sequence: int = 0
+    ) -> None:
         """With ``device`` requests leave by that link alone.
 
         Raises:
@@ -29,9 +31,11 @@ class Echo:
         self._is_ipv6 = family == socket.AF_INET6
         self._identifier = identifier & 0xFFFF
         kind = _V6_REQUEST if self._is_ipv6 else _V4_REQUEST
-        self._request = _HEADER.pack(kind, 0, 0, self._identifier, 0)
+        self._request = _HEADER.pack(kind, 0, 0, self._identifier, sequence)
         if not self._is_ipv6:  # The kernel fills in that of IPv6.
-            self._request = _HEADER.pack(kind, 0, checksum(self._request), self._identifier, 0)
+            self._request = _HEADER.pack(
+                kind, 0, checksum(self._request), self._identifier, sequence
+            )
         protocol = socket.IPPROTO_ICMPV6 if self._is_ipv6 else socket.IPPROTO_ICMP
         self._socket = socket.socket(family, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol)
         try:

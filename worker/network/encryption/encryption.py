@@ -238,7 +238,7 @@ class Encryption:
     def _is_needed(self) -> bool:
         """Whether a network of this node depends on WireGuard."""
         own = self._own()
-        return (own is not None and own.stage > TrafficStage.TESTING) or any(
+        return (own is not None and own.stage >= TrafficStage.SENDING) or any(
             isinstance(record, NetworkRecord) and record.network.is_encrypted
             for record in (self._records or {}).values()
         )

@@ -38,7 +38,9 @@ class PathMonitor:
         """Adopts the relays that an earlier swarmd has chosen."""
         with in_network_namespace_at(namespace), ExitStack() as stack:
             self._netfilter = stack.enter_context(closing(Netfilter()))
-            self._echo = stack.enter_context(closing(Echo(socket.AF_INET, PING_ID)))
+            self._echo = stack.enter_context(
+                closing(Echo(socket.AF_INET, PING_ID, sequence=PING_ID))
+            )
             self._relays = self._read_relays()
             self._opened = stack.pop_all()
         self._own = own

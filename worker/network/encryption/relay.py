@@ -19,11 +19,10 @@ from common.protocol.network_records import NodeRecord
 
 TABLE: Final = "ip swarmd-relay"
 PING_ID: Final = 0x5357
-"""Pings with this identifier are not translated, so the reply takes the path of the request."""
+"""Pings with this identifier and sequence number keep their alias, so the reply takes the path of the request."""
 ALIASES: Final = IPv4Network("0.0.0.0/1")
 """Contains the subnets of all relays. The namespace has no route to the real owners of these addresses."""
 _FIRST_ALIAS, _FIRST_DEVICE = IPv4Address("1.0.0.0"), IPv4Address("66.0.0.0")
-_DONT_FRAGMENT: Final = 0x4000
 _MESH: Final = mesh_network()
 
 
@@ -47,16 +46,11 @@ def table_commands(own: NodeRecord, relays: Mapping[int, int]) -> str:
     subnet = alias_subnet(own.number)
     swap = f"ip saddr {_MESH} ip daddr {subnet} {_move('saddr', subnet)} {_move('daddr', _MESH)}"
     chains = {
-        "output": [
-            f"icmp id {PING_ID} accept",
-            "ip daddr set ip daddr map @aliases",
-        ],
+        "output": ["ip daddr set ip daddr map @aliases"],
         "prerouting": [
             f"ip saddr {_MESH} ip daddr {_MESH} accept",
-            # A relay with a smaller MTU has to fragment: its ICMP error would go to an alias.
-            f"ip daddr {subnet} ip frag-off {_DONT_FRAGMENT} ip frag-off set 0",
             *([f"{swap} accept"] if own.is_relay else []),
-            f"icmp id {PING_ID} accept",
+            f"icmp id {PING_ID} icmp sequence {PING_ID} accept",
             # nftables miscalculates the outer checksum of VXLAN if the inner one is offloaded.
             # WireGuard has already authenticated the packet.
             "ip frag-off & 0x1fff == 0 udp checksum set 0",

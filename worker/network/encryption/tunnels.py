@@ -199,7 +199,9 @@ class Tunnels:
         with NetlinkSocket() as host:
             mtu = find_underlay(host, own.address).mtu - WIREGUARD_OVERHEAD
         with in_network_namespace(namespace):
-            (_SETTINGS / "tcp_mtu_probing").write_text("1\n")
+            # A relay with a smaller MTU has to fragment: its ICMP error would go to an alias.
+            for setting in ("ip_no_pmtu_disc", "tcp_mtu_probing"):
+                (_SETTINGS / setting).write_text("1\n")
             for name in ("all", "default", *names):
                 for setting in ("rp_filter", "send_redirects", "accept_redirects"):
                     (_SETTINGS / "conf" / name / setting).write_text("0\n")

@@ -1,13 +1,15 @@
 """Messages about WireGuard as the kernel takes and gives them: an independent library reads and writes the same."""
 
-import ipaddress
+import sys
 from base64 import b64encode
+from dataclasses import replace
 
+import pytest
 from pyroute2.netlink.generic.wireguard import wgmsg
 
 from worker.kernel.net import wireguard
-from worker.kernel.net.netlink_socket import text
-from worker.kernel.net.wireguard import WireguardDevice, WireguardPeer
+from worker.kernel.net.netlink_socket import attribute, nested, text
+from worker.kernel.net.wireguard import Endpoint, PeerState, WireguardDevice, WireguardPeer
 
 KEY, PRIVATE = b"\2" * 32, b"\1" * 32
 _HEADER = bytes(16) + b"\1\1\0\0"
@@ -25,9 +27,8 @@ def read(body: bytes) -> wgmsg:
 def peer(endpoint: str) -> WireguardPeer:
     return WireguardPeer(
         key=KEY,
-        endpoint=ipaddress.ip_address(endpoint),
-        port=51_840,
-        allowed=ipaddress.IPv4Address("169.254.0.2"),
+        endpoint=Endpoint(endpoint, 51_840),
+        allowed=("169.254.0.2/32", "1.1.0.0/17"),
         keepalive_seconds=600,
     )
 
@@ -53,7 +54,8 @@ def test_a_peer() -> None:
         assert told.get_attr("WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL") == 600
         assert told.get_attr("WGPEER_A_FLAGS") == 2
         assert [allowed["addr"] for allowed in told.get_attr("WGPEER_A_ALLOWEDIPS")] == [
-            "169.254.0.2/32"
+            "169.254.0.2/32",
+            "1.1.0.0/17",
         ]
 
 
@@ -67,8 +69,18 @@ def test_many_peers_are_several_messages() -> None:
     assert [len(wireguard.peers([], [KEY] * count)) for count in (0, 1, 100, 101)] == [0, 1, 1, 2]
 
 
-def test_what_was_set_is_read_again() -> None:
-    answer = b"\0\1\0\0" + wireguard.settings(b"", 7) + wireguard.peers([peer("192.0.2.2")], [])[0]
-    assert wireguard.unpacked([answer]) == WireguardDevice(
-        public_key=b"", port=7, peers={KEY: frozenset({"169.254.0.2/32"})}
+@pytest.mark.parametrize("address", ["192.0.2.2", "2001:db8::2", ""])
+def test_what_was_set_is_read_again(address: str) -> None:
+    sent = peer(address) if address else replace(peer(address), endpoint=None)
+    answer = b"\0\1\0\0" + wireguard.settings(b"", 7) + wireguard.peers([sent], [])[0]
+    state = PeerState(allowed=set(sent.allowed), endpoint=sent.endpoint)
+    assert wireguard.unpacked([answer]) == WireguardDevice(port=7, peers={KEY: state})
+
+
+def test_a_peer_that_continues_in_the_next_message_keeps_its_counter() -> None:
+    first = nested(
+        8, nested(0, attribute(1, KEY), attribute(7, (1 << 40).to_bytes(8, sys.byteorder)))
     )
+    assert read(first).get_attr("WGDEVICE_A_PEERS")[0].get_attr("WGPEER_A_RX_BYTES") == 1 << 40
+    answers = [bytes(4) + body for body in (first, nested(8, nested(0, attribute(1, KEY))))]
+    assert wireguard.unpacked(answers).peers == {KEY: PeerState(received_bytes=1 << 40)}

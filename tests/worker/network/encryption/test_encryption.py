@@ -12,11 +12,12 @@ from common.model.network import Network, NetworkSpec
 from common.protocol.network_records import NetworkRecord, NodeRecord, Record, record_key
 from tests.support.fake_clock import FakeClock
 from tests.support.stepped_clock import YEAR, SteppedClock
-from worker.kernel.net.wireguard import WireguardDevice
+from worker.kernel.net.wireguard import Endpoint, PeerState, WireguardDevice, WireguardPeer
 from worker.network.encryption import keys
 from worker.network.encryption.encryption import LACKING, Encryption
 from worker.network.encryption.keys import PERIOD_SECONDS
-from worker.network.encryption.peers import Change, Peer
+from worker.network.encryption.peers import Change
+from worker.network.encryption.tunnels import Tunnels
 
 DAY = PERIOD_SECONDS
 NETWORK = NetworkRecord(
@@ -55,12 +56,12 @@ class FailingDevice(SilentDevice):
     """Does what it is told; with ``fails`` it says all the same that it did not."""
 
     def __init__(self) -> None:
-        self.peers: dict[bytes, Peer] = {}
+        self.peers: dict[bytes, WireguardPeer] = {}
         self.fails = False
 
     @override
     async def look(self) -> WireguardDevice:
-        allowed = {key: frozenset((f"{peer.inside}/32",)) for key, peer in self.peers.items()}
+        allowed = {key: PeerState(allowed=set(peer.allowed)) for key, peer in self.peers.items()}
         return WireguardDevice(peers=allowed)
 
     @override
@@ -154,15 +155,15 @@ async def test_a_node_that_has_left_its_cluster_comes_back_with_other_keys(tmp_p
 
 
 async def test_an_address_that_was_told_in_vain_is_told_again(tmp_path: Path) -> None:
-    made, _ = await started(tmp_path, FakeClock(0.0))
-    device = FailingDevice()
+    device, private = FailingDevice(), keys.new_private()
+    tunnels = Tunnels(tmp_path, [device])
 
     async def configure(address: str) -> None:
         peer = NodeRecord(node_id="there", number=2, address=address, wireguard_key=b"k" * 64)
         configured = records(peer)
         own = configured["node/here"]
         assert isinstance(own, NodeRecord)
-        await made._have(0, device, own, configured)
+        await tunnels.configure(0, private, own, configured)
 
     await configure("192.0.2.2")
     device.fails = True
@@ -170,19 +171,21 @@ async def test_an_address_that_was_told_in_vain_is_told_again(tmp_path: Path) ->
         await configure("192.0.2.3")
     device.fails = False
     await configure("192.0.2.2")
-    assert [peer.address for peer in device.peers.values()] == ["192.0.2.2"]
+    assert [peer.endpoint for peer in device.peers.values()] == [Endpoint("192.0.2.2", 51_840)]
 
 
 async def test_peers_are_configured_again_when_this_node_has_a_new_address(tmp_path: Path) -> None:
-    made, _ = await started(tmp_path, FakeClock(0.0))
-    device = FailingDevice()
+    device, private = FailingDevice(), keys.new_private()
+    tunnels = Tunnels(tmp_path, [device])
     known = records(
         NodeRecord(node_id="there", number=2, address="192.0.2.2", wireguard_key=b"k" * 64)
     )
 
     async def configures_peer(address: str) -> bool:
         before = device.peers.get(b"k" * 32)
-        await made._have(0, device, NodeRecord(node_id="here", number=1, address=address), known)
+        await tunnels.configure(
+            0, private, NodeRecord(node_id="here", number=1, address=address), known
+        )
         return device.peers[b"k" * 32] is not before
 
     found = [await configures_peer(one) for one in ("192.0.2.1", "192.0.2.1", "192.0.2.9")]
