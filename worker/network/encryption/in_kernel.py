@@ -1,5 +1,6 @@
 """A WireGuard device of the kernel."""
 
+import asyncio
 import errno
 import os
 
@@ -57,7 +58,8 @@ class KernelDevice:
         own = wireguard.settings(change.private_key, change.port)
         bodies = [own] if own else []
         bodies += wireguard.peers(change.upserts, change.removals)
-        wireguard.set_device(self._socket(), self._name, bodies)
+        # The kernel waits for an RCU grace period for each peer that it removes.
+        await asyncio.to_thread(wireguard.set_device, self._socket(), self._name, bodies)
 
     def is_alive(self) -> bool:
         """Always true for a device of the kernel."""

@@ -29,7 +29,21 @@ def test_many_claimed_addresses_displace_neither_the_observed_one_nor_ipv6() -> 
     assert found.endpoints == ("10.0.0.1", OBSERVED, "10.0.0.2", "fd00::1")
 
 
-@pytest.mark.parametrize("claimed", ["127.0.0.2", "::1", "::ffff:127.0.0.1", "169.254.0.9", "fe80::1", "0.0.0.1", "224.0.0.1", "ff02::1", "255.255.255.255", "250.0.0.7"])  # fmt: skip
+@pytest.mark.parametrize(
+    "claimed",
+    [
+        "127.0.0.2",
+        "::1",
+        "::ffff:127.0.0.1",
+        "169.254.0.9",
+        "fe80::1",
+        "0.0.0.1",
+        "224.0.0.1",
+        "ff02::1",
+        "255.255.255.255",
+        "250.0.0.7",
+    ],
+)
 def test_a_special_address_is_no_endpoint(claimed: str) -> None:
     assert record(claimed).endpoints == (OBSERVED,)
 
