@@ -212,6 +212,7 @@ class StateFile:
         self._known.clear()
         self._unsaved.clear()
         self._file.unlink(missing_ok=True)
+        self._encrypted.unlink(missing_ok=True)
         self._new_file.unlink(missing_ok=True)  # left by a crash during a compaction
 
     def _append(self, record: _Entry) -> None:

@@ -14,6 +14,7 @@ from worker.kernel.net.netlink_socket import (
     attribute,
     u32,
 )
+from worker.kernel.net.route_mtu import inherited_metrics
 
 _RTM_NEWROUTE, _RTM_NEWRULE = 24, 32
 _RULE = struct.Struct("=BBBBBBBBI")
@@ -47,5 +48,6 @@ def default_route(
         + u32(_RTA_TABLE, table)
         + u32(_RTA_OIF, index)
         + attribute(_RTA_GATEWAY, gateway.packed)
+        + inherited_metrics(inside, index)
     )
     inside.run([Message(_RTM_NEWROUTE, body, NLM_F_CREATE | NLM_F_REPLACE)])

@@ -3,12 +3,10 @@
 import ipaddress
 from collections.abc import Collection, Sequence
 
-from common.network.data_path import WIREGUARD_OVERHEAD, stand_ins
 from worker.kernel.nft.nftables import TABLE, Netfilter, lacks
 
 INPUT = "overlay-input"
 FORWARD = "overlay-forward"
-OVERSIZED = "overlay-oversized"
 NODES = {4: "overlay-nodes", 6: "overlay-nodes6"}
 """Sets of the nodes' addresses on the underlay, by version of IP."""
 LINKS = "links-to-containers"
@@ -19,7 +17,7 @@ MESH_LINK = "ing0"
 """The host's link into the ingress network."""
 
 
-def overlay_rules(table: str, port: int, nodes: Collection[str], mtu: int = 0) -> str:
+def overlay_rules(table: str, port: int, nodes: Collection[str]) -> str:
     """Commands that write all chains and sets."""
     lines = [f"add table {table}", f"add set {table} {LINKS} {{ type ifname; }}"]
     for version, name in NODES.items():
@@ -50,25 +48,7 @@ def overlay_rules(table: str, port: int, nodes: Collection[str], mtu: int = 0) -
         f'add rule {table} {FORWARD} iifname "{MESH_LINK}" ct state established,related accept',
         f'add rule {table} {FORWARD} iifname "{MESH_LINK}" drop',
     ]
-    return "\n".join([*lines, *_oversized_rules(table, mtu), *element_commands(table, (), nodes)])
-
-
-def _oversized_rules(table: str, mtu: int) -> Sequence[str]:
-    """Lets the host fragment what clients send to published ports, if encryption has lowered the MTU to ``mtu``.
-
-    A client keeps the MSS that it has negotiated before, and "fragmentation needed" may not reach it.
-    """
-    chain = f"{table} {OVERSIZED}"
-    lines = [
-        f"add chain {chain} {{ type filter hook prerouting priority -90; }}",
-        f"flush chain {chain}",
-    ]
-    if not mtu:
-        return [*lines, f"delete chain {chain}"]
-    rule = f"add rule {chain} ip daddr {stand_ins(ipaddress.IPv4Network('0.0.0.0/4'))} ip length > {mtu}"
-    # Longer TCP packets are segments merged by GRO. With a constant ID, the kernel splits them only if they keep DF.
-    kinds = f"ip length <= {mtu + WIREGUARD_OVERHEAD}", "ip protocol tcp ip id != 0"
-    return [*lines, *(f"{rule} {kind} ip frag-off 0x4000 ip frag-off set 0" for kind in kinds)]
+    return "\n".join([*lines, *element_commands(table, (), nodes)])
 
 
 def element_commands(table: str, before: Collection[str], after: Collection[str]) -> Sequence[str]:
@@ -92,21 +72,21 @@ class OverlayFirewall:
 
     def __init__(self, netfilter: Netfilter) -> None:
         self._netfilter = netfilter
-        self._port = self._mtu = 0
+        self._port = 0
         self._nodes: frozenset[str] | None = None
 
-    def set(self, port: int, nodes: Collection[str], mtu: int = 0) -> None:
-        """Allows exactly these nodes to send VXLAN packets. ``mtu`` is that of the ingress network, if it was lowered.
+    def set(self, port: int, nodes: Collection[str]) -> None:
+        """Allows exactly these nodes to send VXLAN packets.
 
         Raises:
             NetfilterError: the kernel refused; it is as before.
         """
         wanted = frozenset(filter(None, nodes))
-        if self._nodes is None or (port, mtu) != (self._port, self._mtu):
-            self._netfilter.run(overlay_rules(TABLE, port, wanted, mtu))
+        if self._nodes is None or port != self._port:
+            self._netfilter.run(overlay_rules(TABLE, port, wanted))
         elif commands := element_commands(TABLE, self._nodes, wanted):
             self._netfilter.run("\n".join(commands))
-        self._port, self._nodes, self._mtu = port, wanted, mtu
+        self._port, self._nodes = port, wanted
 
     def renew(self) -> None:
         """Restores the rules if other programs have deleted some of them.
@@ -114,7 +94,7 @@ class OverlayFirewall:
         Reads our whole table (0.1 s with 1,000 published ports), as ``is_broken`` does: run both in a thread.
         """
         if self.is_broken():
-            self._netfilter.run(overlay_rules(TABLE, self._port, self._nodes or (), self._mtu))
+            self._netfilter.run(overlay_rules(TABLE, self._port, self._nodes or ()))
 
     def is_broken(self) -> bool:
         """Whether something is missing."""
@@ -124,8 +104,6 @@ class OverlayFirewall:
             name: sum((":" in address) == (version == 6) for address in self._nodes)  # noqa: PLR2004
             for version, name in NODES.items()
         }
-        if self._mtu:
-            counts[OVERSIZED] = 2
         return lacks(self._netfilter.contents(), {**RULES, **counts})
 
     def remove(self) -> None:
@@ -133,8 +111,7 @@ class OverlayFirewall:
         self._nodes, self._port = None, 0
         # Made first where it is absent: deleting it would fail.
         chains = [
-            f"add chain {TABLE} {name}\ndelete chain {TABLE} {name}"
-            for name in (INPUT, FORWARD, OVERSIZED)
+            f"add chain {TABLE} {name}\ndelete chain {TABLE} {name}" for name in (INPUT, FORWARD)
         ]
         sets = [
             f"add set {TABLE} {name} {{ type ipv{version}_addr; }}\ndelete set {TABLE} {name}"

@@ -16,7 +16,6 @@ from worker.kernel.namespaces import in_network_namespace
 from worker.kernel.net import links, neighbours, vxlan
 from worker.kernel.net.neighbours import Entry, Table
 from worker.kernel.net.netlink_socket import NetlinkSocket
-from worker.kernel.net.route_mtu import set_route_mtu
 from worker.network.overlay.firewall import MESH_LINK
 from worker.network.overlay.plan import Plan, packed_mac
 from worker.network.overlay.segment import BRIDGE, MESH_PORT, Segment
@@ -57,8 +56,6 @@ def ensure_link(segment: Segment, plan: Plan, host: NetlinkSocket) -> None:
         )
         # Earlier versions had a route to the tasks' own addresses.
         vxlan.delete_route(host, index, gateway.network)
-    if plan.route_mtu:
-        set_route_mtu(host, index, plan.route_mtu)
 
 
 def faults(segment: Segment, plan: Plan, host: NetlinkSocket) -> list[str]:

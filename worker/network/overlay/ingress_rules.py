@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
-from common.network.data_path import mac_of, mesh_network
+from common.network.data_path import WIREGUARD_OVERHEAD, mac_of, mesh_network
 from common.protocol.network_records import EndpointRecord, Record, ServiceRecord
 from worker.kernel.nft.nftables import Netfilter, NetfilterError, count_contents
 from worker.network.overlay.ingress_packets import (
@@ -30,7 +30,9 @@ from worker.network.overlay.reachability import ETHER_TYPE
 from worker.network.overlay.segment import MESH_PORT
 
 FRAMES: Final = "bridge swarmd-ingress"
+OVERSIZED: Final = "netdev swarmd-oversized"
 _MISSING: Final = {
+    OVERSIZED: "the rules that let large packets of clients pass are missing (kernel option NF_TABLES_NETDEV)",
     PACKETS: "the rules that let the host reach the network's tasks are missing",
     FRAMES: "the rules that isolate the network's tasks are missing (kernel option NF_TABLES_BRIDGE)",
 }
@@ -57,6 +59,17 @@ def frame_chains(own_mac: str) -> Chains:
         "entering": ("filter hook prerouting priority -300", entering),
         "across": ("filter hook forward priority -300", flooded),
     }
+
+
+def oversized_chains(mtu: int) -> Chains:
+    """Clears DF in larger packets of clients, so that VXLAN sends them in fragments through WireGuard.
+
+    "Fragmentation needed" may not reach a client. Recent kernels support this change only at the ingress hook.
+    """
+    # Longer TCP packets are segments merged by GRO. With a constant ID, the kernel splits them only if they keep DF.
+    kinds = f"ip length <= {mtu + WIREGUARD_OVERHEAD}", "ip protocol tcp ip id != 0"
+    rules = [f"ip length > {mtu} {kind} ip frag-off 0x4000 ip frag-off set 0" for kind in kinds]
+    return {"entering": (f'filter hook ingress device "{MESH_PORT}" priority 0', rules)}
 
 
 class LocalTargets:
@@ -106,7 +119,7 @@ class LocalTargets:
 
 
 class IngressRules:
-    """The two tables in the namespace of one ingress network. The first ``sync`` replaces those that it finds."""
+    """The tables in the namespace of one ingress network. The first ``sync`` replaces those that it finds."""
 
     def __init__(self, plan: Plan) -> None:
         assert plan.mesh is not None  # noqa: S101 - only an ingress network has these rules
@@ -114,6 +127,7 @@ class IngressRules:
         subnets = [one.network for one in plan.gateways if isinstance(one, ipaddress.IPv4Interface)]
         own_mac = mac_of(plan.mesh)
         self._tables = {PACKETS: packet_chains(own_mac, subnets), FRAMES: frame_chains(own_mac)}
+        self._mtu: int | None = None
         self._targets: frozenset[str] | None = None
         """As the kernel has them; None if unknown."""
 
@@ -124,7 +138,7 @@ class IngressRules:
             NetfilterError: the kernel refused.
         """
         if check and self._targets is not None and await self.faults(netfilter):
-            self._targets = None
+            self._targets = self._mtu = None
         present, self._targets = self._targets, None
         if present is None:
             await asyncio.to_thread(self._replace, netfilter, targets)
@@ -133,6 +147,18 @@ class IngressRules:
             lines += element_commands("add", targets - present)
             await asyncio.to_thread(netfilter.run, "\n".join(lines))
         self._targets = targets
+
+    async def allow_fragments(self, netfilter: Netfilter, mtu: int) -> None:
+        """Applies ``oversized_chains``; 0 removes them."""
+        if mtu == self._mtu:
+            return
+        self._mtu, self._tables[OVERSIZED] = mtu, oversized_chains(mtu) if mtu else {}
+        try:
+            await asyncio.to_thread(
+                netfilter.run, table_commands(OVERSIZED, self._tables[OVERSIZED])
+            )
+        except NetfilterError as error:  # New connections do not need it. ``faults`` reports it.
+            _log.warning("cannot let large packets of clients pass", extra={"error": error})
 
     async def faults(self, netfilter: Netfilter) -> list[str]:
         """The first difference between the kernel's tables and the wanted ones, as text."""

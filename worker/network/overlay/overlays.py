@@ -28,8 +28,8 @@ from worker.network.overlay.firewall import OverlayFirewall
 from worker.network.overlay.ingress_host import ensure_link, faults
 from worker.network.overlay.ingress_rules import IngressRules, LocalTargets
 from worker.network.overlay.plan import Plan, Underlay, plan_of, sends_encrypted
-from worker.network.overlay.resize import resize_containers, resize_pair
-from worker.network.overlay.segment import MESH_PORT, Segment
+from worker.network.overlay.resize import resize_containers
+from worker.network.overlay.segment import Segment
 
 _CANNOT_CONFIGURE: Final = "cannot configure the host network"
 _IPV6 = 6
@@ -247,7 +247,7 @@ class Overlays:
             with os_errors(_CANNOT_CONFIGURE):
                 self._find()
                 plans = self._plans()
-                self._set_firewall(plans.values())
+                self._set_firewall()
             if plans:
                 await load_bridge_filter()
             self._applied_plans = plans
@@ -308,11 +308,9 @@ class Overlays:
         segment = self._segments.get(network_id)
         if segment is None:
             segment = self._segments[network_id] = Segment(self._directory / network_id)
-        rows = self._desired.rows[network_id]
         needs_check = segment.plan != plan or segment.needs_check
-        # A container that starts during a switch gets the route of its return path after it has joined.
-        if segment.plan != plan or (plan.route_mtu and plan.mesh and rows.touched()):
-            self._resize(segment, plan)
+        if segment.plan != plan:
+            resize_containers(segment.inside, self._directory.with_name(SANDBOXES), plan)
         if needs_check:
             segment.plan = None
             segment.require_check()  # until ``program``, so that a failure before it is retried
@@ -328,6 +326,7 @@ class Overlays:
             ):
                 rules = self._ingress_rules[network_id] = IngressRules(plan)
             await rules.sync(segment.netfilter, self._targets.of(network_id), check=needs_check)
+            await rules.allow_fragments(segment.netfilter, plan.route_mtu)
         if plan.receiver and not segment.has_receiver:
             try:
                 with self._underlay_socket(is_encrypted=not plan.is_encrypted) as underlay:
@@ -335,12 +334,7 @@ class Overlays:
             except (OSError, SwarmdError) as error:
                 # The network still works. The stage is not reported, so the switch is taken back.
                 log.warning("cannot switch the encryption of network %s: %s", network_id, error)
-        await segment.program(rows)
-
-    def _resize(self, segment: Segment, plan: Plan) -> None:
-        resize_containers(segment.inside, self._directory.with_name(SANDBOXES), plan)
-        if plan.mesh and (port := vxlan.links(segment.inside).get(MESH_PORT)):
-            resize_pair(segment.inside, port, self._host_socket(), plan)
+        await segment.program(self._desired.rows[network_id])
 
     def shape(self, segment: Segment, plan: Plan) -> None:
         """Creates or updates the links of a segment, on the underlay that its plan needs."""
@@ -348,15 +342,13 @@ class Overlays:
             segment.shape(plan, underlay)
         ensure_link(segment, plan, self._host_socket())
 
-    def _set_firewall(self, plans: Collection[Plan]) -> None:
+    def _set_firewall(self) -> None:
         own, networks = self._desired.own, self._desired.networks.values()
         probed = own.probe_port if own and own.probed_transports else 0
         stage = own.stage if own else TrafficStage.PLAIN
         if port := max((record.data_path_port for record in networks), default=probed):
             senders = () if stage is TrafficStage.ENCRYPTED else self._desired.nodes
-            mtus = (plan.route_mtu or plan.mtu for plan in plans if plan.mesh)
-            mtu = min(mtus, default=0) if stage >= TrafficStage.ACCEPTING else 0
-            self._firewall.set(port, [node.address for node in senders], mtu)
+            self._firewall.set(port, [node.address for node in senders])
         self._firewall_stage = stage
 
     def _leave_all_but(self, wanted: Collection[str]) -> list[str]:

@@ -55,7 +55,7 @@ class Plan:
     receiver: Vxlan | None = None
     """During a switch: the device of the other transport. It has no entries, so it sends nothing."""
     route_mtu: int = 0
-    """During a switch: the size of sent packets, which fits both transports."""
+    """If links accept more than fits through WireGuard: the size of the packets that containers send."""
 
     @property
     def other_device(self) -> str:
@@ -86,12 +86,16 @@ def plan_of(record: NetworkRecord, own: NodeRecord, underlay: Underlay) -> Plan 
         mesh=mesh_address(own.number) if network.spec.ingress else None,
         device=DEVICE if is_encrypted == network.is_encrypted else SWITCHED_DEVICE,
     )
-    if network.is_encrypted or own.stage not in (TrafficStage.ACCEPTING, TrafficStage.SENDING):
+    if network.is_encrypted or own.stage < TrafficStage.ACCEPTING:
+        return plan
+    is_switching = own.stage is not TrafficStage.ENCRYPTED
+    # Clients of published ports keep the MSS that they have negotiated, so the ingress network keeps its links' MTU.
+    if not is_switching and not network.spec.ingress:
         return plan
     other = underlay.address if is_encrypted else mesh_address(own.number)
     return replace(
         plan,
-        receiver=replace(plan.vxlan, local=other),
+        receiver=replace(plan.vxlan, local=other) if is_switching else None,
         mtu=mtu_of(network, underlay, is_encrypted=False),
         route_mtu=mtu_of(network, underlay, is_encrypted=True),
     )

@@ -1,4 +1,4 @@
-"""Changes the MTU of running containers, and of the host's link into the ingress network.
+"""Changes the MTU of running containers.
 
 A link drops received frames above its MTU. So during a switch of the encryption, links keep the larger MTU, and routes
 limit what is sent. Open TCP connections follow their route at once.
@@ -17,7 +17,7 @@ from worker.network.overlay.plan import Plan
 log = logging.getLogger(__name__)
 
 
-def resize_pair(inside: NetlinkSocket, port: vxlan.Found, peer: NetlinkSocket, plan: Plan) -> None:
+def _resize_pair(inside: NetlinkSocket, port: vxlan.Found, peer: NetlinkSocket, plan: Plan) -> None:
     """Applies the plan to a port of the bridge, and to its other end in the namespace of ``peer``."""
     if plan.route_mtu:
         set_route_mtu(peer, port.peer, plan.route_mtu)
@@ -35,7 +35,7 @@ def resize_containers(inside: NetlinkSocket, sandboxes: Path, plan: Plan) -> Non
         if port := ports.get(link_name(path.name)):
             try:
                 with NetworkNamespace(path) as sandbox:
-                    resize_pair(inside, port, sandbox.socket, plan)
+                    _resize_pair(inside, port, sandbox.socket, plan)
             except OSError as error:
                 # A container with NET_ADMIN can cause this, and must not break the network for others.
                 log.warning("cannot change the MTU", extra={"container": path.name, "error": error})

@@ -16,6 +16,7 @@ from worker.kernel.net import links, neighbours, vxlan
 from worker.kernel.net.ethtool import offloads_checksums, set_checksum_offload
 from worker.kernel.net.neighbours import Entry, Table
 from worker.kernel.net.netlink_socket import BATCH_MAX, Message, NetlinkSocket
+from worker.kernel.net.route_mtu import set_route_mtu
 from worker.kernel.nft.nftables import Netfilter
 from worker.network.overlay.desired import EntryKey, EntryTable, Rows
 from worker.network.overlay.plan import DEVICE, DEVICES, SWITCHED_DEVICE, Plan
@@ -175,6 +176,8 @@ class Segment:
         for gateway in plan.gateways:
             if known.get(gateway.ip) != bridge.index:
                 self.inside.run(links.add_addresses(bridge.index, [gateway]))
+        # After one larger packet, the bridge would learn WireGuard's MTU, and drop datagrams in larger fragments.
+        set_route_mtu(self.inside, bridge.index, plan.mtu if plan.route_mtu else 0, locks=True)
 
     async def program(self, rows: Rows) -> None:
         """Makes the tables hold these rows: all of them when the kernel was in doubt, else those that were touched.
