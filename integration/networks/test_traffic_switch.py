@@ -222,8 +222,12 @@ def test_blocked_ports_take_the_switch_back_even_across_a_restart(
 
 
 @pytest.mark.exhaustive
-def test_a_rebooted_node_sends_nothing_in_clear(swarm: Swarm) -> None:
-    swarm.switch(on=True)
+def test_return_paths_follow_and_a_rebooted_node_sends_nothing_in_clear(swarm: Swarm) -> None:
+    preserve = "--label-add=swarmd.publish.client-address=preserve"
+    swarm.m1.ctl("service", "update", "-d", preserve, "web")
+    swarm.m1.wait_networks()
+    with repeating(swarm.flows()[0]):
+        swarm.switch(on=True)
     with capture(swarm.cluster.switch, []) as seen:
         swarm.w1.power_cut()
         swarm.cluster.start("w1")

@@ -1,5 +1,6 @@
 import logging
 import os
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,7 @@ from hypothesis import strategies as st
 
 from common.model.container_spec import ContainerSpec
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus
+from common.model.traffic import TrafficStage
 from common.protocol.network_records import NodeRecord, Record, record_key
 from common.system.files import NEW_SUFFIX
 from tests.support.state_files import load, save_records
@@ -198,3 +200,17 @@ def test_a_large_file_is_compacted_in_parts_and_keeps_the_changes_in_between(fil
     memory.close()
     kept = {f"t{number}": TaskState.RUNNING for number in range(12) if number != 1}
     assert loaded(file) == kept | {"t2": TaskState.FAILED, "t11": TaskState.COMPLETE}
+
+
+def test_lost_entries_do_not_turn_encryption_off(file: Path) -> None:
+    memory, node = StateFile(file), node_record("a")
+    load(memory)
+    save_records(memory, as_known(node), ["node/a"])
+    size, sending = file.stat().st_size, as_known(replace(node, stage=TrafficStage.SENDING))
+    save_records(memory, sending, ["node/a"])
+    os.truncate(file, size)
+    load(memory)
+    assert memory.records() == sending
+    save_records(memory, as_known(node), ["node/a"])
+    assert StateFile.read(file).records() == as_known(node)
+    memory.close()

@@ -8,6 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from common.model.network import Network, NetworkSpec
+from common.model.traffic import TrafficStage
 from common.protocol.network_records import (
     EndpointRecord,
     NetworkRecord,
@@ -138,3 +139,12 @@ def test_going_by_changes_ends_where_starting_anew_ends(
         assert (kept.records, kept.peers()) == (anew.records, anew.peers())
         assert changed_keys(seen, kept.records) <= changed
         before, seen = dict(received), dict(kept.records)
+
+
+def test_with_encrypted_traffic_only_the_path_through_wireguard_counts() -> None:
+    own = NodeRecord(node_id=HERE, number=9, address="192.0.2.9")
+    peer = NodeRecord(node_id="n1", number=1, address="192.0.2.1", unserved=("vxlan",))
+    found, key = shown(own, peer, task(0), task(1)), record_key(task(1))
+    assert isinstance(found.records[key], SuspectedEndpoint)
+    found.update({record_key(own): replace(own, stage=TrafficStage.SENDING)}, [record_key(own)])
+    assert (found.records[key], found.peers()) == (task(1), {"n1": ("169.254.0.1",)})

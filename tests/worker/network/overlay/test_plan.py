@@ -1,11 +1,14 @@
 """What the links of an overlay network are to be."""
 
 import ipaddress
+from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 
 from common.model.container_spec import Driver
 from common.model.network import IpamConfig, Network, NetworkSpec
+from common.model.traffic import TrafficStage
 from common.protocol.network_records import NetworkRecord, NodeRecord
 from worker.network.overlay.plan import Underlay, plan_of
 
@@ -93,3 +96,20 @@ def test_without_what_the_managers_give_there_is_no_plan(
     network: NetworkRecord, own: NodeRecord
 ) -> None:
     assert plan_of(network, own, OVER_IPV4) is None
+
+
+@pytest.mark.parametrize("ingress", [False, True])
+def test_nodes_at_adjacent_stages_accept_what_the_other_sends(*, ingress: bool) -> None:
+    network = record(V4, ingress=ingress)
+    plans = [plan_of(network, replace(OWN, stage=stage), OVER_IPV4) for stage in TrafficStage]
+    for sender, receiver in (*pairwise(plans), *pairwise(reversed(plans))):
+        assert sender
+        assert receiver
+        assert sender.vxlan in (receiver.vxlan, receiver.receiver)
+        assert (sender.route_mtu or sender.mtu) <= (1370 if sender.is_encrypted else receiver.mtu)
+
+
+def test_no_stage_changes_an_encrypted_network() -> None:
+    network = record(V4, encrypted="true")
+    plans = {plan_of(network, replace(OWN, stage=stage), OVER_IPV4) for stage in TrafficStage}
+    assert plans == {plan_of(network, OWN, OVER_IPV4)}
