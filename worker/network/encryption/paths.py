@@ -22,7 +22,7 @@ MISSES_MAX: Final = 2
 IDLE_ROUNDS: Final = 5
 """Between two pings if nothing is urgent."""
 URGENT_MISSES_MAX: Final = 30
-HOLD_MIN, HOLD_MAX = 2, 64
+REPLIES_MIN, REPLIES_MAX = 2, 64
 """The replies after which a direct path is used again. Each failure doubles the number."""
 SEARCH_ROUNDS: Final = 3
 """Between two steps of the search for an endpoint."""
@@ -116,7 +116,7 @@ class Paths:
         self.direct = [Ping(str(device_subnet(slot)[node.number])) for slot in range(SLOTS)]
         self.searches = [EndpointSearch(port) for port in WIREGUARD_PORTS]
         self._relayed: dict[int, Ping] = {}
-        self._hold = HOLD_MIN
+        self._replies_needed = REPLIES_MIN
 
     def follow(self, node: NodeRecord, relays: Collection[int]) -> None:
         """Sets the node's record and the numbers of the relays."""
@@ -145,9 +145,9 @@ class Paths:
                 search.new_addresses.clear()
         direct = self.direct[slot]
         has_failed = self._relayed.get(self.relay, direct).is_down
-        if direct.replies > 2 * HOLD_MAX:
-            self._hold = HOLD_MIN
-        if not direct.misses and direct.replies >= (1 if has_failed else self._hold):
+        if direct.replies > 2 * REPLIES_MAX:
+            self._replies_needed = REPLIES_MIN
+        if not direct.misses and direct.replies >= (1 if has_failed else self._replies_needed):
             self.relay = DIRECT
         elif has_failed:
             working = [
@@ -157,7 +157,7 @@ class Paths:
             ]
             if working:
                 if self.relay == DIRECT:
-                    self._hold = min(2 * self._hold, HOLD_MAX)
+                    self._replies_needed = min(2 * self._replies_needed, REPLIES_MAX)
                 _, self.relay = min(working)
 
     def begin_round(self, own: NodeRecord, count: int, slot: int) -> Iterator[str]:
@@ -172,7 +172,7 @@ class Paths:
             ping
             for ping in self.direct
             if (count + node.number) % IDLE_ROUNDS == 0
-            or (not ping.is_down and (ping.misses or ping.replies < self._hold))
+            or (not ping.is_down and (ping.misses or ping.replies < self._replies_needed))
         )
         if (
             current.misses
