@@ -48,7 +48,12 @@ class Pair:
     def records(self, stage: TrafficStage) -> dict[str, Record]:
         records: list[Record] = [NetworkRecord(network=NETWORK)]
         for host in self.hosts:
-            node = replace(host.record(), stage=stage, probed_transports=("wireguard",))
+            node = replace(
+                host.record(),
+                stage=stage,
+                endpoints=(host.address,),
+                probed_transports=("wireguard",),
+            )
             task = EndpointRecord(
                 task_id=node.node_id,
                 network_id="net",
@@ -94,7 +99,7 @@ def test_a_node_gets_from_every_stage_to_every_other(pair: Pair, *, restarts: bo
             host.start()
         host.sync(pair.records(after))
         assert (host.overlays.stage, pair.devices()) == (after, devices[after])
-        wait_for("a datagram", lambda: pair.send()[0])
+        wait_for(f"a datagram after {before.name} and {after.name}", lambda: pair.send()[0])
         assert pair.send()[1] == (after < TrafficStage.SENDING)
         assert not host.call(host.overlays.differences())
 

@@ -196,7 +196,7 @@ async def detect_failures(
     peers: Callable[[], Peers],
     suspect: Callable[[frozenset[str]], Awaitable[None]],
     clock: Clock,
-    encrypted: Callable[[], Path | None] = lambda: None,
+    encrypted: Callable[[], Path | None],
 ) -> Never:
     """Runs the failure detector until cancelled, and calls ``suspect`` whenever the suspected nodes change."""
     with closing(EchoRequests(encrypted)) as link:

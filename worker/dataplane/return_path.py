@@ -34,7 +34,7 @@ from worker.kernel.syscalls import CLONE_NEWNET, unshare
 from worker.network.attachment import Sandbox
 
 TABLE: Final = "swarmd-mesh"
-IN, MARK, OUT = "mesh-in", "mesh-mark", "mesh-out"
+IN, MARK, CLAMP, OUT = "mesh-in", "mesh-mark", "mesh-clamp", "mesh-out"
 ROUTES: Final = 30_583
 """Number of the routing table."""
 PRIORITY: Final = 100
@@ -64,6 +64,9 @@ def return_rules(interface: str) -> str:
             f"add rule inet {TABLE} {IN} iifname {in_nft(interface)} {came_by_a_node} ct mark set @ll,64,32",
             f"add chain inet {TABLE} {MARK} {{ type route hook output priority -150; }}",
             f"add rule inet {TABLE} {MARK} ct direction reply {is_marked} meta mark set ct mark",
+            # The socket takes its MSS from the default route, which has a larger MTU.
+            f"add chain inet {TABLE} {CLAMP} {{ type filter hook postrouting priority -150; }}",
+            f"add rule inet {TABLE} {CLAMP} tcp flags & syn == syn {is_marked} tcp option maxseg size set rt mtu",
             f"add table netdev {TABLE}",
             _egress_chain(interface),
             "",
@@ -168,6 +171,7 @@ def _is_complete(netfilter: Netfilter, interface: str) -> bool:
         and "@ll" in out
         and in_nft(interface) in back
         and "route" in back
+        and CLAMP in back
     )
 
 
