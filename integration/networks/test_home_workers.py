@@ -71,13 +71,14 @@ def has_clean_status(manager):
 
 class TestTwoHomes:
     @pytest.fixture(scope="class")
-    def shop(self):
+    @classmethod
+    def shop(cls):
         with swarm("ha", ("m1",), HOMES, w1="home", w2="home") as cluster:
             yield protect(cluster)
 
     def test_exec_logs_and_metrics(self, shop):
         m1 = shop.manager
-        assert m1.ctl("service", "exec", "shop_db", "head", "-1", "/data/rows").stdout == "1\n"
+        assert m1.ctl("exec", "shop_db", "head", "-1", "/data/rows").stdout == "1\n"
         assert "found 0" in m1.ctl("service", "logs", "shop_db").stdout
         assert re.search(rf"{shop.source} .*iB", m1.ctl("service", "stats", "shop_db").stdout)
 
@@ -95,7 +96,7 @@ class TestTwoHomes:
     def test_an_image_built_at_home_serves_a_route_a_name_and_an_idle_forward(self, shop, tmp_path):
         m1, cluster = shop.manager, shop.cluster
         (tmp_path / "Dockerfile").write_text("FROM hello:1\nRUN echo home >/built\n")
-        m1.ctl("--node", shop.source, "build", "-q", "-t", "built:1", tmp_path)
+        cluster[shop.source].ctl("build", "-q", "-t", "built:1", tmp_path)
         m1.ctl("network", "create", "-d", "overlay", "net")
         create = ("service", "create", *QUICK, "--network=net", "--name")
         route = "--label=swarmd.route=web.localhost:80"
@@ -103,8 +104,8 @@ class TestTwoHomes:
         echo = ("--no-healthcheck", "built:1", "nc", "-ll", "-p", "7", "-e", "cat")
         m1.ctl(*create, "echo", "--constraint=node.hostname==w2", *echo)
         m1.ctl(*create, "public", "--constraint=node.hostname==m1", *echo)
-        assert m1.ctl("service", "exec", "public", "cat", "/built").stdout == "home\n"
-        assert "Hello" in m1.ctl("service", "exec", "echo", "wget", "-qO-", "http://web").stdout
+        assert m1.ctl("exec", "public", "cat", "/built").stdout == "home\n"
+        assert "Hello" in m1.ctl("exec", "echo", "wget", "-qO-", "http://web").stdout
         curl = ("curl", "-skm5", "--resolve", f"web.localhost:443:{m1.address}")
         assert "Hello" in m1.from_client(*curl, "https://web.localhost").stdout
 
@@ -170,11 +171,11 @@ class TestTwoHomes:
             )
             m1.ctl("backup", "now")
         before = time.monotonic()
-        m1.ctl("service", "exec", "shop_db", "touch", "/data/mistake")
+        m1.ctl("exec", "shop_db", "touch", "/data/mistake")
         m1.ctl("stack", "rewind", "-y", "--at", f"{time.monotonic() - before + 10:.0f}s", "shop")
         m1.ctl("volume", "move", "shop_data", shop.target)
         wait_for("the task", lambda: m1.running("shop_db"))
-        assert m1.ctl("service", "exec", "shop_db", "ls", "/data").stdout == "rows\n"
+        assert m1.ctl("exec", "shop_db", "ls", "/data").stdout == "rows\n"
         assert shop.rows(shop.target)
 
     @exhaustive
@@ -199,6 +200,7 @@ def test_two_homes_outlast_the_host_of_the_leader_and_then_fail_over():
             time.time() - t,
             cluster[shop.source].ctl("events", "--since", t, "--until", time.time()).stdout,
         )
+        print("DBG", time.ctime(t), cluster[shop.source].tail(25), cluster[shop.target].tail(15))
         manager = next(cluster[name] for name in managers if name != leader)
         assert [task["ID"] for task in manager.running("shop_db")] == [shop.task["ID"]]
 
