@@ -78,7 +78,7 @@ class TestTwoHomes:
 
     def test_exec_logs_and_metrics(self, shop):
         m1 = shop.manager
-        assert m1.ctl("exec", "shop_db", "head", "-1", "/data/rows").stdout == "1\n"
+        assert m1.ctl("exec", "shop_db.1", "head", "-1", "/data/rows").stdout == "1\n"
         assert "found 0" in m1.ctl("service", "logs", "shop_db").stdout
         assert re.search(rf"{shop.source} .*iB", m1.ctl("service", "stats", "shop_db").stdout)
 
@@ -96,7 +96,8 @@ class TestTwoHomes:
     def test_an_image_built_at_home_serves_a_route_a_name_and_an_idle_forward(self, shop, tmp_path):
         m1, cluster = shop.manager, shop.cluster
         (tmp_path / "Dockerfile").write_text("FROM hello:1\nRUN echo home >/built\n")
-        cluster[shop.source].ctl("build", "-q", "-t", "built:1", tmp_path)
+        cluster["w1"].import_hello("1")
+        m1.ctl("build", "--node=w1", "-q", "-t", "built:1", tmp_path)
         m1.ctl("network", "create", "-d", "overlay", "net")
         create = ("service", "create", *QUICK, "--network=net", "--name")
         route = "--label=swarmd.route=web.localhost:80"
@@ -104,8 +105,8 @@ class TestTwoHomes:
         echo = ("--no-healthcheck", "built:1", "nc", "-ll", "-p", "7", "-e", "cat")
         m1.ctl(*create, "echo", "--constraint=node.hostname==w2", *echo)
         m1.ctl(*create, "public", "--constraint=node.hostname==m1", *echo)
-        assert m1.ctl("exec", "public", "cat", "/built").stdout == "home\n"
-        assert "Hello" in m1.ctl("exec", "echo", "wget", "-qO-", "http://web").stdout
+        assert m1.ctl("exec", "public.1", "cat", "/built").stdout == "home\n"
+        assert "Hello" in m1.ctl("exec", "echo.1", "wget", "-qO-", "http://web").stdout
         curl = ("curl", "-skm5", "--resolve", f"web.localhost:443:{m1.address}")
         assert "Hello" in m1.from_client(*curl, "https://web.localhost").stdout
 
@@ -142,17 +143,10 @@ class TestTwoHomes:
                 "the address",
                 lambda: host.engine.get("/info")["Swarm"]["NodeAddr"] == "192.168.0.9",
             )
-        print("DBG session", end, kind, time.time() - float(since))
         shop.await_copy_of_later_rows(ROWS_PER_SECOND * GRANT_SECONDS)
         assert [task["ID"] for task in m1.running("shop_db")] == [shop.task["ID"]]
         events = ("events", "--since", since, "--until", time.time())
         assert "state.new=down" not in m1.ctl(*events).stdout
-        print(
-            "DBG",
-            time.time() - float(since),
-            shop.cluster[shop.source].ctl(*events).stdout,
-            problems(m1),
-        )
         wait_for("a clean status", lambda: has_clean_status(m1))
 
     @exhaustive
@@ -171,11 +165,11 @@ class TestTwoHomes:
             )
             m1.ctl("backup", "now")
         before = time.monotonic()
-        m1.ctl("exec", "shop_db", "touch", "/data/mistake")
+        m1.ctl("exec", "shop_db.1", "touch", "/data/mistake")
         m1.ctl("stack", "rewind", "-y", "--at", f"{time.monotonic() - before + 10:.0f}s", "shop")
         m1.ctl("volume", "move", "shop_data", shop.target)
         wait_for("the task", lambda: m1.running("shop_db"))
-        assert m1.ctl("exec", "shop_db", "ls", "/data").stdout == "rows\n"
+        assert m1.ctl("exec", "shop_db.1", "ls", "/data").stdout == "rows\n"
         assert shop.rows(shop.target)
 
     @exhaustive
@@ -183,7 +177,6 @@ class TestTwoHomes:
         block(shop.cluster, "w1", "meta l4proto udp")
         advice = "allow outgoing traffic to UDP ports 51840 and 51841"
         wait_for("the report", lambda: advice in str(problems(shop.manager)), seconds=120)
-        print("DBG", problems(shop.manager))
         assert not has_clean_status(shop.manager)
 
 
@@ -193,14 +186,7 @@ def test_two_homes_outlast_the_host_of_the_leader_and_then_fail_over():
     with swarm("hb", managers, HOMES, w1="home", w2="home") as cluster:
         shop, leader = protect(cluster), cluster.leader()
         cluster.power_cut(leader)
-        t = time.time()
         shop.await_copy_of_later_rows(ROWS_PER_SECOND * (GRANT_SECONDS + 5))
-        print(
-            "DBG",
-            time.time() - t,
-            cluster[shop.source].ctl("events", "--since", t, "--until", time.time()).stdout,
-        )
-        print("DBG", time.ctime(t), cluster[shop.source].tail(25), cluster[shop.target].tail(15))
         manager = next(cluster[name] for name in managers if name != leader)
         assert [task["ID"] for task in manager.running("shop_db")] == [shop.task["ID"]]
 
@@ -248,15 +234,13 @@ def test_only_a_node_that_accepts_connections_becomes_a_manager():
 @exhaustive
 def test_a_home_worker_learns_of_a_moved_manager_from_a_peer():
     with swarm("hd", ("m1",), HOMES, w1="home") as cluster:
-        m1, w1, w2 = cluster.hosts.values()
+        m1, _, w2 = cluster.hosts.values()
         m1.import_hello("1")
         m1.create_hello("--constraint=node.hostname==w1")
         wait_for("the page", lambda: w2.page(check=False))
         move(m1, 78)
-        wait_for(
-            "w1 to follow", lambda: m1.address in str(w1.engine.get("/info")["Swarm"]), seconds=120
-        )
-        wait_for("the page", lambda: m1.page(check=False))
+        wait_for("the page", lambda: m1.page(check=False), seconds=120)
+        wait_for("a clean status", lambda: has_clean_status(m1))
 
 
 @exhaustive
