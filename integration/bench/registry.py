@@ -22,6 +22,7 @@ MODULES: Mapping[str, str] = {
     "rollout": "integration.bench.rollout",
     "network": "integration.bench.network",
     "routes": "integration.bench.routes",
+    "sites": "integration.bench.sites",
     "dns": "integration.bench.dns_records",
     "images": "integration.bench.images",
     "stacks": "integration.bench.stacks",

@@ -5,7 +5,8 @@ on. A task goes to the branch with the fewest tasks of its service that has room
 best node. Full branches are skipped.
 
 Among the nodes of a branch SwarmKit's ranking applies: nodes with repeated recent failures of this service version
-come last, whatever their branch; then fewer tasks of the service win, then a site with its data, then fewer tasks in all.
+come last, whatever their branch; then fewer tasks of the service win, then a site with its data, then fewer
+tasks in all.
 """
 
 from collections.abc import Collection, Container, Iterator, Mapping, Sequence

@@ -15,11 +15,11 @@ from worker.router.rules import (
     auth_script,
     compression,
     grpc_errors,
+    nearby,
     paths,
     queue_script,
     rate_limits,
     responses,
-    spill_over,
     streams,
 )
 from worker.router.rules.auth import COOKIES_RULES
@@ -88,7 +88,7 @@ class Extras(NamedTuple):
     long_headers: bool
     sticky_cookies: bool
     forward_auth: bool
-    spill_over: bool
+    nearby_tasks: bool
 
 
 def extras_for(hosts: Collection[HostRecord], *, has_nearby: bool = False) -> Extras:
@@ -98,7 +98,7 @@ def extras_for(hosts: Collection[HostRecord], *, has_nearby: bool = False) -> Ex
         long_headers=responses.need_more_bytes(hosts),
         sticky_cookies=any(route.is_sticky for route in routes),
         forward_auth=any(route.auth is not None for route in routes),
-        spill_over=has_nearby,
+        nearby_tasks=has_nearby,
     )
 
 
@@ -124,16 +124,16 @@ def config_text(
         (f"backend {rate_limits.TABLE}", rate_limits.table_backend()),
         (f"backend {grpc_errors.TABLE}", grpc_errors.table_backend()),
     ]
-    if extras.spill_over:
-        sections.append((f"backend {spill_over.TABLE}", (spill_over.TABLE_LINE,)))
+    if extras.nearby_tasks:
+        sections.append((f"backend {nearby.TABLE}", (nearby.TABLE_LINE,)))
     logged = partial(log_format.lines_for, logs_all=settings.has_access_log)
     sections = [(title, (*logged(title), *lines)) for title, lines in sections]
     pool = [*backends]
     for is_grpc in (False, True):
         own = partial(task_backend, machine, is_grpc=is_grpc, may_be_sticky=extras.sticky_cookies)
         titled = ((f"backend {one.twins[is_grpc]}", one) for one in pool)
-        spill = [*spill_over.backend_lines(is_grpc=is_grpc)] if extras.spill_over else []
-        alike = ((title, (*logged(title), *spill, *own(one))) for title, one in titled)
+        near = [*nearby.backend_lines(is_grpc=is_grpc)] if extras.nearby_tasks else []
+        alike = ((title, (*logged(title), *near, *own(one))) for title, one in titled)
         sections += _with_shared_rules(machine, "grpc" if is_grpc else "http", alike)
     return "".join(
         f"{title}\n" + "".join(f"  {line}\n" for line in lines) for title, lines in sections

@@ -27,8 +27,8 @@ PATHS: Final = "paths.map"
 """``HOST/PATH/`` to the value of a route: the name of its backend, or its ``Options`` as a ``_record``."""
 GUARDED: Final = "guarded.map"
 """The names and wildcards with paths of which one can refuse a request."""
-SPILL: Final = "spill.map"
-"""``BACKEND`` to the requests that its nearby tasks take, ``BACKEND/`` to its number of tasks, ``BACKEND/N`` to a slot."""
+NEARBY: Final = "nearby.map"
+"""``BACKEND`` to the limit of its nearby tasks, ``BACKEND/`` to their number, ``BACKEND/N`` to a slot."""
 SUBNETS: Final = "subnets.map"
 USERS: Final = "users.map"
 HEADERS: Final = "headers.map"
@@ -54,7 +54,7 @@ NODE: Final = "node.map"
 TRUSTED, BALANCERS = "trusted.map", "balancers.map"
 """Written by ``peers.py``."""
 ALL: Final = (
-    SPILL,
+    NEARBY,
     GUARDED,
     SUBNETS,
     USERS,

@@ -20,8 +20,6 @@ QUARANTINE_SECONDS: Final = 30.0
 CONNECT_SECONDS: Final = 2
 ABORT_DELAY_SECONDS: Final = CONNECT_SECONDS + 0.5
 """An abort sends no response. By then, a request that was still connecting has got another task or a 503."""
-NEARBY_WEIGHT: Final = 256
-"""The highest. Other tasks keep the weight 1, since HAProxy would not retry a request at a task without any."""
 _GROWTH: Final = 4
 
 
@@ -56,8 +54,6 @@ class Backend:
     """When to end the requests of the draining slots whose node is down."""
     sticky_only: set[int] = field(default_factory=set)
     """The slots with weight 0, which get only the requests with their task's cookie."""
-    nearby: set[int] = field(default_factory=set)
-    """The slots with ``NEARBY_WEIGHT``."""
     owner: Upstream | None = None
     """Its service, or the one that had it last."""
     released_at: float | None = -QUARANTINE_SECONDS
@@ -67,16 +63,6 @@ class Backend:
     def twins(self) -> tuple[str, str]:
         """The names of both."""
         return self.name, self.name + GRPC
-
-    def weight(self, number: int) -> int:
-        """The weight of a slot."""
-        return 0 if number in self.sticky_only else NEARBY_WEIGHT if number in self.nearby else 1
-
-    def prefer(self, addresses: Collection[str]) -> list[str]:
-        """Sets the nearby tasks, and returns the commands for that."""
-        before, slots = self.nearby, enumerate(self.slots if addresses else ())
-        self.nearby = {number for number, target in slots if target.partition(":")[0] in addresses}
-        return [line for number in sorted(before ^ self.nearby) for line in _weighted(self, number)]
 
     def servers(self, number: int) -> tuple[str, str]:
         """The names of a slot in both twins."""
@@ -249,7 +235,7 @@ def _addressed(backend: Backend, number: int, target: str = "") -> Iterator[str]
 
 
 def _weighted(backend: Backend, number: int) -> Iterator[str]:
-    weight = backend.weight(number)
+    weight = int(number not in backend.sticky_only)
     return (f"set server {one} weight {weight}" for one in backend.servers(number))
 
 

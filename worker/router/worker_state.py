@@ -6,11 +6,10 @@ from pathlib import Path
 
 from common.protocol.network_records import RouterRecord
 from common.routes.hosts import is_wildcard
-from worker.balancer.slots import Nearby
 from worker.router import config, maps
 from worker.router.map_sources import NODE, PEERS, MapSources
 from worker.router.pool import Commands, Pool, Upstream
-from worker.router.rules import spill_over
+from worker.router.rules import nearby
 from worker.router.rules.terms import Machine
 from worker.router.runtime_api import AWAIT_THREADS
 from worker.router.table import RouteTable, Touched
@@ -27,7 +26,7 @@ class WorkerState:
         }
         self._settings = _fixed(settings)
         self._extras = config.extras_for(table.hosts.values(), has_nearby=bool(table.nearby))
-        self._spill: dict[str, maps.Entries] = {}
+        self._nearby: dict[str, maps.Entries] = {}
         """By backend. A spare one keeps its entries until it gets another service."""
         for upstream in table.upstreams():
             self._prefer_nearby(table, upstream)
@@ -35,7 +34,7 @@ class WorkerState:
     def write(self, directory: Path, machine: Machine, number: int) -> None:
         """Writes the configuration, the maps and the scripts for the worker with this number."""
         lines: dict[str, list[str]] = {name: [] for name in maps.ALL}
-        for entries in (*self._entries.values(), *self._spill.values()):
+        for entries in (*self._entries.values(), *self._nearby.values()):
             for (name, key), value in entries.items():
                 lines[name].append(f"{key} {value}\n")
         files = {name: "".join(found) for name, found in lines.items()} | config.SCRIPTS
@@ -79,11 +78,10 @@ class WorkerState:
 
     def _prefer_nearby(self, table: RouteTable, upstream: Upstream) -> list[str]:
         (backend,) = self.pool.backends_of((upstream,))
-        nearby = table.nearby.get(upstream.service_id, Nearby())
-        weights, former = backend.prefer(nearby.stand_ins()), self._spill.pop(backend.name, {})
-        if backend.nearby:
-            self._spill[backend.name] = spill_over.entries_of(backend, nearby.requests_max)
-        return [*weights, *maps.commands(former, self._spill.get(backend.name, {}))]
+        former = self._nearby.pop(backend.name, {})
+        if tasks := table.nearby.get(upstream.service_id):
+            self._nearby[backend.name] = nearby.entries_of(backend, tasks)
+        return maps.commands(former, self._nearby.get(backend.name, {}))
 
     def commands(self, sources: MapSources, servers: Commands, hosts: Iterable[str]) -> list[str]:
         """Updates the entries. Returns their commands, between those for the slots."""

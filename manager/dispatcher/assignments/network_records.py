@@ -545,7 +545,8 @@ def _with_moved_data(item: Changed, state: State) -> Iterable[Service]:
 
 def _has_networks(service: Service) -> bool:
     spec = service.spec
-    return bool(spec.task_template.networks or spec.networks or service.endpoint.virtual_ips)
+    attached = spec.task_template.networks or spec.networks or service.endpoint.virtual_ips
+    return bool(attached) or LABEL in spec.labels
 
 
 def _of_service(service: Service | None, state: State) -> Iterator[Record]:
@@ -566,6 +567,8 @@ def _of_service(service: Service | None, state: State) -> Iterator[Record]:
         from manager.volumes.data_sites import locality_of  # noqa: PLC0415 - only with sites
 
         locality = locality_of(state, service)
+        if LABEL in service.spec.labels and (ingress := state.ingress_network()):
+            addresses.setdefault(ingress.id, [])  # for routers, even without a virtual IP
     for network_id, virtual_ips in addresses.items():
         network = state.networks.get(network_id)
         yield ServiceRecord(

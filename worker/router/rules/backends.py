@@ -62,5 +62,5 @@ def task_backend(
         pool = f" {'pool-conn-name' if machine.version >= (3, 0) else 'sni'} {unanswered.ATTEMPT}"
         yield from unanswered.backend_lines(repeats_reads=True)
     for number, target in enumerate(backend.slots):
-        weight = "" if backend.weight(number) == 1 else f" weight {backend.weight(number)}"
+        weight = " weight 0" if number in backend.sticky_only else ""
         yield f"server s{number} {target or f'{UNUSED} disabled'}{weight}{pool}"
