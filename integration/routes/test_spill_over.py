@@ -8,8 +8,9 @@ import pytest
 
 from common.model.network import Network, NetworkSpec
 from common.protocol.network_records import NetworkRecord
-from integration.support.lone_router import lone_router, send
-from worker.balancer.slots import Nearby, NearbyService
+from integration.support.lone_router import PORT, lone_router, send, until
+from worker.balancer.nearby_service import NearbyService
+from worker.balancer.slots import Nearby
 
 SHOP = "shop.test"
 
@@ -69,3 +70,24 @@ async def test_a_nearby_task_that_stops_gets_no_request(lone):
         lone.serve("shop", SHOP, tasks)
         await prefer(lone, 1, 2)
         assert (await shares()).keys() == expected
+
+
+async def test_grpc_calls_prefer_nearby_tasks(lone, tmp_path):
+    binds = "".join(f" bind 250.0.0.{task}:{PORT} proto h2\n" for task in (200, 201))
+    (tmp_path / "h2.cfg").write_text(
+        f"frontend h2\n mode http\n timeout client 9s\n{binds}"
+        " http-request return content-type application/grpc lf-string %[dst]\n"
+    )
+    lone.serve("shop", SHOP, [200, 201])
+    await prefer(lone, 201)
+
+    async def call():
+        return (await send(SHOP, headers=["Content-Type: application/grpc"]))[2] == "250.0.0.201"
+
+    server = await asyncio.create_subprocess_exec("haproxy", "-q", "-f", tmp_path / "h2.cfg")
+    try:
+        await until("the gRPC answer", call)
+        assert [await call() for _ in range(4)] == [True] * 4
+    finally:
+        server.kill()
+        await server.wait()

@@ -21,7 +21,7 @@ from manager.store.changes import Create, Update
 from tests.support.builders import network, service
 from tests.support.world import world
 from worker.balancer.nearby import NearbyTasks
-from worker.balancer.slots import nearby_of
+from worker.balancer.nearby_service import nearby_of
 from worker.network.overlay.distances import SiteSurvey
 from worker.network.overlay.reachability import probed_peers
 
@@ -61,9 +61,9 @@ class Swarm:
                 survey.follow(own, nodes, probed_peers(own, nodes))
                 survey.round()
                 for other, place in [*self.places.items()] * 5:
-                    held = rng.choice((0, rng.random()))
+                    busy = rng.choice((0, rng.random()))
                     delay = 0.001 if place == self.places[name] else 0.08
-                    survey.add(other, delay + held, held, clock.now())
+                    survey.add(other, delay + busy, busy, clock.now())
                 report = OverlayReport(distances=self.lies.get(name, survey.report()))
                 await self.describe(name, overlay=report)
         assert self.table.of("net") == RecordTable(self.state).of("net")

@@ -8,7 +8,7 @@ from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.network.data_path import stand_in_text
 from common.protocol.network_records import EndpointRecord, NetworkRecord, Record, ServiceRecord
 from common.system.untracked import untrack
-from worker.balancer.slots import nearby_of
+from worker.balancer.nearby_service import nearby_of
 from worker.balancer.table import INLINE_BACKENDS_MAX, Backend, PublishedPort, key_of
 from worker.balancer.unreachable_nodes import SuspectedEndpoint, is_backend
 

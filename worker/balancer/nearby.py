@@ -6,7 +6,8 @@ from dataclasses import fields
 from typing import Final
 
 from common.protocol.network_records import EndpointRecord, NodeRecord, Record, ServiceRecord
-from worker.balancer.slots import Nearby, NearbyService
+from worker.balancer.nearby_service import NearbyService
+from worker.balancer.slots import Nearby
 
 REQUESTS_PER_TASK: Final = 16
 CONNECTIONS_PER_TASK: Final = 64

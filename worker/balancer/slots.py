@@ -1,11 +1,9 @@
 """Slots: the numbered backends that nftables distributes new connections over."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
 
 from common.network.data_path import stand_in_text
-from common.protocol.network_records import Record, ServiceRecord
 
 _STICKY_SEED = "0x7377726d"
 """Any; the same on all nodes and after a restart."""
@@ -21,18 +19,6 @@ class Nearby(NamedTuple):
     def stand_ins(self) -> set[str]:
         """Where the host reaches them on the ingress network."""
         return {stand_in_text(address) for address in self.addresses if ":" not in address}
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NearbyService(ServiceRecord):
-    """A service as this node sees it. Never sent over the network."""
-
-    nearby: Nearby
-
-
-def nearby_of(record: Record | None) -> Nearby:
-    """The preferred tasks of a service, if any."""
-    return record.nearby if isinstance(record, NearbyService) else Nearby()
 
 
 class Slots:

@@ -6,7 +6,8 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from common.protocol.network_records import EndpointRecord, Record, ServiceRecord
-from worker.balancer.slots import Nearby, Slots, nearby_of
+from worker.balancer.nearby_service import nearby_of
+from worker.balancer.slots import Nearby, Slots
 from worker.balancer.unreachable_nodes import SuspectedEndpoint
 from worker.balancer.virtual_rules import (
     Address,

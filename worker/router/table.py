@@ -17,7 +17,8 @@ from common.protocol.network_records import (
     RouterRecord,
     ServedRoute,
 )
-from worker.balancer.slots import Nearby, nearby_of
+from worker.balancer.nearby_service import nearby_of
+from worker.balancer.slots import Nearby
 from worker.router.pool import Upstream
 
 FORMER_OWNERS_MAX: Final = 3

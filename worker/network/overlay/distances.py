@@ -33,14 +33,14 @@ class Distance:
     _long_since: float = 0.0
     _shortest: float = 0.0
 
-    def add(self, seconds: float, held_seconds: float, now: float, *, shares_site: bool) -> None:
-        """Takes in a round trip, of which the responder claims ``held_seconds``."""
+    def add(self, seconds: float, busy_seconds: float, now: float, *, shares_site: bool) -> None:
+        """Takes in a round trip, of which the responder claims ``busy_seconds``."""
         self._samples += 1
         if seconds <= NEAR_SECONDS:
             if self.is_near is False:  # flap damping, as for a link that is often congested
                 self._change_seconds = min(self._change_seconds * _CAUTION, CHANGE_SECONDS_MAX)
             self.is_near = True
-        if (delay := seconds - held_seconds) <= FAR_SECONDS:
+        if (delay := seconds - busy_seconds) <= FAR_SECONDS:
             self._long_samples = 0
             return
         if not self._long_samples:
@@ -86,10 +86,10 @@ class SiteSurvey:
         known = self._distances
         self._distances = {node.node_id: known.get(node.node_id) or Distance() for node in others}
 
-    def add(self, node_id: str, seconds: float, held_seconds: float, now: float) -> None:
+    def add(self, node_id: str, seconds: float, busy_seconds: float, now: float) -> None:
         """Takes in a round trip. A negative one results from a step of the wall clock."""
         if seconds >= 0 and (distance := self._distances.get(node_id)):
-            distance.add(seconds, held_seconds, now, shares_site=self._shares_site(node_id))
+            distance.add(seconds, busy_seconds, now, shares_site=self._shares_site(node_id))
 
     def needs_samples(self, node_id: str) -> bool:
         """Whether the node should be probed again at once."""

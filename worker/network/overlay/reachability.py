@@ -34,7 +34,7 @@ ETHER_TYPE: Final = 0x88B5
 REQUEST, ANSWER = b"swarmd?", b"swarmd!"
 _TOKEN_BYTES: Final = 8
 HEADER_BYTES: Final = len(REQUEST) + _TOKEN_BYTES
-_HELD_BYTES, _HELD_SECONDS_MAX = 4, 3600.0
+_WAIT_BYTES, _WAIT_SECONDS_MAX = 4, 3600.0
 """After its header, an answer has the microseconds for which the request has waited in the responder."""
 
 
@@ -171,17 +171,17 @@ class Prober:
 
     def receive(self, number: int, payload: bytes, waited_seconds: float = 0.0) -> None:
         """Takes in a frame from the node with this number, which has waited so long for this process."""
-        padding_at = HEADER_BYTES + _HELD_BYTES
+        padding_at = HEADER_BYTES + _WAIT_BYTES
         if payload.startswith(ANSWER):
             token = payload[len(ANSWER) : HEADER_BYTES]
             probe = next((sent.pop(token) for sent in self._sent if token in sent), None)
             if probe and probe.node_id in self.paths:
-                held_seconds = int.from_bytes(payload[HEADER_BYTES:padding_at]) / 1e6
-                self._answered(probe, self._now() - waited_seconds, held_seconds)
+                busy_seconds = int.from_bytes(payload[HEADER_BYTES:padding_at]) / 1e6
+                self._answered(probe, self._now() - waited_seconds, busy_seconds)
         elif payload.startswith(REQUEST) and (node_id := self._ids.get(number)):
             answer = ANSWER + payload[len(REQUEST) : HEADER_BYTES]
             if self._full_mtu:  # earlier releases expect the header alone
-                answer += round(min(waited_seconds, _HELD_SECONDS_MAX) * 1e6).to_bytes(_HELD_BYTES)
+                answer += round(min(waited_seconds, _WAIT_SECONDS_MAX) * 1e6).to_bytes(_WAIT_BYTES)
             self._send(number, answer + payload[padding_at:])
             # It may have dropped the first probes, before it knew of this node.
             if node_id in self.peers and not self.peers[node_id].has_answered:
@@ -207,14 +207,14 @@ class Prober:
         self._sent[0][token] = _Probe(node_id, self._now(), size, search)
         self._send(self.paths[node_id].number, (REQUEST + token).ljust(size, b"\0"))
 
-    def _answered(self, probe: _Probe, arrived_at: float, held_seconds: float) -> None:
+    def _answered(self, probe: _Probe, arrived_at: float, busy_seconds: float) -> None:
         node_id, sent_at, size, search = probe
         path = self.paths[node_id]
         if node_id in self.peers:
             self.peers[node_id] = _Peer(has_answered=True)
         if self._full_mtu:
             path.round_trips = (*path.round_trips, self._now() - sent_at)[-ROUND_TRIPS_KEPT:]
-            self.survey.add(node_id, arrived_at - sent_at, held_seconds, arrived_at)
+            self.survey.add(node_id, arrived_at - sent_at, busy_seconds, arrived_at)
         if search is not None and search is self._searches.get(node_id):
             search.answered(size)
             if mtu := search.result:

@@ -6,9 +6,10 @@ from typing import Final
 from worker.router import unanswered
 from worker.router.pool import GRPC, UNUSED, Backend
 from worker.router.rules import grpc_errors, streams
-from worker.router.rules.terms import Machine
+from worker.router.rules.terms import Machine, has
 
 TASK_COOKIE: Final = "swarmd-task"
+HAS_SESSION: Final = f"{has('sticky')} {{ req.cook({TASK_COOKIE}) -m found }}"
 RETRIES: Final = 3
 NEXT: Final = "next"
 """The backend and the socket by which a replaced worker hands requests to the current one."""

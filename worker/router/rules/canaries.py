@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
-from worker.router.rules.backends import TASK_COOKIE
+from worker.router.rules.backends import HAS_SESSION
 from worker.router.rules.terms import has
 
 _CANARY: Final = "swarmd-canary"
@@ -14,8 +14,7 @@ def canary_rules() -> Iterator[str]:
     """May change ``txn.to`` to the backend of the canaries."""
     yield f"set-var(txn.lot) rand(100) if {has('canary')}"
     # A session draws no lot: the service's own backend knows the cookies of the canaries too.
-    has_session = f"{has('sticky')} {{ req.cook({TASK_COOKIE}) -m found }}"
-    yield f"unset-var(txn.lot) if {has('canary')} {has_session}"
+    yield f"unset-var(txn.lot) if {has('canary')} {HAS_SESSION}"
     for is_chosen in (
         "var(txn.lot),sub(txn.weight) -m int lt 0",
         f"req.hdr({_CANARY}) -m str always",
