@@ -51,7 +51,8 @@ def sites_for_tasks(state: State, service: Service, nodes_of: NodesOf) -> set[in
     if (sites := _sites(state, stores, nodes_of)) or not (stores or _keeps_data(service)):
         return set(sites)
     sites = _sites(state, _neighbours(state, service), nodes_of)
-    return {site for site, count in sites.items() if count == max(sites.values())}
+    most = max(sites.values(), default=0)
+    return {site for site, count in sites.items() if count == most}
 
 
 def affected_by(state: State, services: Collection[Service]) -> set[str]:
@@ -80,7 +81,7 @@ def _stores(state: State, service: Service) -> list[Service]:
             if is_new and (other := state.service_named(dependency.service)):
                 names.add(dependency.service)
                 reached.append(other)
-    declared = [other for other in reached if _keeps_data(other) and not _is_peer(service, other)]
+    declared = [other for other in reached[1:] if _keeps_data(other) and not _is_peer(service, other)]
     return declared or list(filter(_keeps_data, _neighbours(state, service)))
 
 
@@ -104,7 +105,10 @@ def _keeps_data(service: Service) -> bool:
 
 
 def _is_peer(service: Service, other: Service) -> bool:
-    """Whether both keep data with the same image, as a primary and its replica do."""
+    """Whether both keep separate data with the same image, as a primary and its replica do."""
     own, theirs = (item.spec.task_template.container_spec for item in (service, other))
     is_alike = own is not None and theirs is not None and own.image == theirs.image
-    return is_alike and _keeps_data(service) and _keeps_data(other)
+    if not (is_alike and _keeps_data(service) and _keeps_data(other)):
+        return False
+    names = {volume.name for volume in volumes_of_service(service, 1)}
+    return names.isdisjoint(volume.name for volume in volumes_of_service(other, 1))

@@ -75,9 +75,11 @@ class Swarm:
                 found.setdefault(node.site, []).append(name)
         return sorted(map(" ".join, found.values()))
 
-    async def create(self, name, replicas=1, labels=()):
+    async def create(self, name, replicas=1, labels=(), volume=""):
         """All but ``web`` have a volume."""
-        mounts = (Mount(type=MountType.VOLUME, source=name, target="/data"),) * (name != "web")
+        mounts = (Mount(type=MountType.VOLUME, source=volume or name, target="/data"),) * (
+            name != "web"
+        )
         template = TaskSpec(
             container_spec=ContainerSpec(image=name.partition("-")[0], mounts=mounts),
             networks=(NetworkAttachmentConfig(target="net"),),
@@ -170,6 +172,16 @@ async def test_a_primary_and_its_replica_do_not_gather():
         await swarm.create("db-replica", labels={"swarmd.depends-on": "db-primary"})
         await swarm.run(5)
         assert sorted(swarm.hosts("db-primary") + swarm.hosts("db-replica")) == ["a1", "b1"]
+
+
+async def test_an_application_and_its_worker_share_a_volume_near_their_database():
+    async with swarm_of(("a1", "b1")) as swarm:
+        await swarm.create("db")
+        await swarm.run(2)
+        for name in ("app-server", "app-cron"):
+            await swarm.create(name, volume="files")
+        await swarm.run(5)
+        assert swarm.hosts("app-server") == swarm.hosts("app-cron") == swarm.hosts("db") == ["a1"]
 
 
 async def test_replicas_spread_and_follow_their_data():

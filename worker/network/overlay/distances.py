@@ -86,6 +86,11 @@ class SiteSurvey:
         known = self._distances
         self._distances = {node.node_id: known.get(node.node_id) or Distance() for node in others}
 
+    @property
+    def is_active(self) -> bool:
+        """Whether it needs round trips."""
+        return bool(self._distances)
+
     def add(self, node_id: str, seconds: float, busy_seconds: float, now: float) -> None:
         """Takes in a round trip. A negative one results from a step of the wall clock."""
         if seconds >= 0 and (distance := self._distances.get(node_id)):
