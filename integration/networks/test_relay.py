@@ -3,6 +3,7 @@
 Both homes have the same subnet, random ports and a timeout of 15 seconds. The test writes the records itself.
 """
 
+import errno
 import itertools
 import os
 import socket
@@ -133,11 +134,15 @@ class Mesh:
             server.bind(("", 0))
             client.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
             client.bind((source, 0))
-            client.sendto(payload, (to or str(mesh_address(receiver)), server.getsockname()[1]))
             try:
+                client.sendto(payload, (to or str(mesh_address(receiver)), server.getsockname()[1]))
                 received, (address, _) = server.recvfrom(4096)
-            except TimeoutError:
-                return ""
+            except OSError as error:
+                # The kernel's WireGuard reports a missing peer or endpoint; wireguard-go drops the packet.
+                is_refused = error.errno in (errno.ENOKEY, errno.EDESTADDRREQ)
+                if is_refused or isinstance(error, TimeoutError):
+                    return ""
+                raise
         assert received == payload
         return str(address)
 

@@ -12,6 +12,11 @@ HOSTS = ("m1", "w1", "w2")
 TURNS, TURN_SECONDS, RATIO_MIN = 9, 3, 0.9
 OPEN_PORTS = "ufw allow 2377,7946/tcp && ufw allow 4789,51840,51841/udp"
 PLANTED = "planted-in-a-request"
+RELAY_TESTS = (
+    "tar -xf /mnt/test-tools.tar -C / --skip-old-files && "
+    "env -C /root/swarmd PYTHONPATH=/root/swarmd:/root/test-tools /opt/swarmd/current/bin/python -m pytest -q "
+    "--tb=short --noconftest -c /dev/null --rootdir . -o markers=exhaustive integration/networks/test_relay.py"
+)
 FULL_SIZE_PING = "ping -q -c 3 -i 0.2 -W 5 -s 3000"
 
 
@@ -58,6 +63,8 @@ def encrypted_traffic(machines: Machines) -> str:
     machine.run(f"{LAB} network verify --paths")
     assert [_task(machine, host) for host in HOSTS] == tasks, "a task has restarted"
     machine.run("! grep Traceback /var/lib/swarmd-lab/lab/*/swarmd.log")
+    machine.run("swarmctl lab down")
+    machine.run(RELAY_TESTS)
     assert ratio >= RATIO_MIN, summary
     return f"{summary}; relayed {relayed:.0f} Mbit/s"
 
