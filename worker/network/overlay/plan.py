@@ -1,9 +1,10 @@
 """Pure: the wanted links of an overlay network on this host."""
 
 import ipaddress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from common.model.network import CHECKSUM_OPTION, MTU_OPTION, Network
+from common.model.traffic import TrafficStage
 from common.network.data_path import (
     VXLAN_OVERHEAD,
     WIREGUARD_OVERHEAD,
@@ -22,6 +23,8 @@ MTU_DIGITS_MAX = 9
 """Of the MTU option; larger values would have no effect."""
 PROBE_VNI = 0
 """No network can have it."""
+DEVICE, SWITCHED_DEVICE = DEVICES = "vx0", "vx1"
+"""The VXLAN device that a network's own options ask for, and the one that the swarm's encryption adds."""
 _IPV6 = 6
 
 
@@ -47,6 +50,22 @@ class Plan:
     offloads_checksums: bool = True
     mesh: ipaddress.IPv4Address | None = None
     """This node's address where the network carries the routing mesh."""
+    device: str = DEVICE
+    """The name of ``vxlan``, the device that sends."""
+    receiver: Vxlan | None = None
+    """During a switch: the device of the other transport. It has no entries, so it sends nothing."""
+    route_mtu: int = 0
+    """If links accept more than fits through WireGuard: the size of the packets that containers send."""
+
+    @property
+    def other_device(self) -> str:
+        """The name of ``receiver``."""
+        return SWITCHED_DEVICE if self.device == DEVICE else DEVICE
+
+
+def sends_encrypted(network: Network, own: NodeRecord | None) -> bool:
+    """Whether this node sends the network's traffic through WireGuard."""
+    return network.is_encrypted or (own is not None and own.stage >= TrafficStage.SENDING)
 
 
 def plan_of(record: NetworkRecord, own: NodeRecord, underlay: Underlay) -> Plan | None:
@@ -55,15 +74,30 @@ def plan_of(record: NetworkRecord, own: NodeRecord, underlay: Underlay) -> Plan 
     gateways = gateways_of(network)
     if not gateways or not network.vni or not own.number:
         return None
-    local = mesh_address(own.number) if network.is_encrypted else underlay.address
-    return Plan(
+    is_encrypted = sends_encrypted(network, own)
+    local = mesh_address(own.number) if is_encrypted else underlay.address
+    plan = Plan(
         vxlan=Vxlan(vni=network.vni, port=record.data_path_port, local=local),
-        mtu=mtu_of(network, underlay),
+        mtu=mtu_of(network, underlay, is_encrypted=is_encrypted),
         gateways=gateways,
         gateway_mac=packed_mac(gateways[0].ip),
-        is_encrypted=network.is_encrypted,
+        is_encrypted=is_encrypted,
         offloads_checksums=network.spec.driver.options.get(CHECKSUM_OPTION, "").lower() != "off",
         mesh=mesh_address(own.number) if network.spec.ingress else None,
+        device=DEVICE if is_encrypted == network.is_encrypted else SWITCHED_DEVICE,
+    )
+    if network.is_encrypted or own.stage < TrafficStage.ACCEPTING:
+        return plan
+    is_switching = own.stage is not TrafficStage.ENCRYPTED
+    # Clients of published ports keep the MSS that they have negotiated, so the ingress network keeps its links' MTU.
+    if not is_switching and not network.spec.ingress:
+        return plan
+    other = underlay.address if is_encrypted else mesh_address(own.number)
+    return replace(
+        plan,
+        receiver=replace(plan.vxlan, local=other) if is_switching else None,
+        mtu=mtu_of(network, underlay, is_encrypted=False),
+        route_mtu=mtu_of(network, underlay, is_encrypted=True),
     )
 
 
@@ -103,9 +137,9 @@ def gateways_of(network: Network) -> tuple[Interface, ...]:
     return tuple(sorted(found, key=lambda gateway: gateway.version))
 
 
-def mtu_of(network: Network, underlay: Underlay) -> int:
+def mtu_of(network: Network, underlay: Underlay, *, is_encrypted: bool) -> int:
     """What fits through the underlay; the network's option can only lower it."""
-    fits = _full_mtu(underlay, is_encrypted=network.is_encrypted)
+    fits = _full_mtu(underlay, is_encrypted=is_encrypted)
     asked = network.spec.driver.options.get(MTU_OPTION, "")
     if asked.isascii() and asked.isdecimal() and len(asked) <= MTU_DIGITS_MAX:
         fits = min(fits, int(asked))
