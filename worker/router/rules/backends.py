@@ -6,9 +6,10 @@ from typing import Final
 from worker.router import unanswered
 from worker.router.pool import GRPC, UNUSED, Backend
 from worker.router.rules import grpc_errors, streams
-from worker.router.rules.terms import Machine
+from worker.router.rules.terms import Machine, has
 
 TASK_COOKIE: Final = "swarmd-task"
+HAS_SESSION: Final = f"{has('sticky')} {{ req.cook({TASK_COOKIE}) -m found }}"
 RETRIES: Final = 3
 NEXT: Final = "next"
 """The backend and the socket by which a replaced worker hands requests to the current one."""
@@ -62,5 +63,5 @@ def task_backend(
         pool = f" {'pool-conn-name' if machine.version >= (3, 0) else 'sni'} {unanswered.ATTEMPT}"
         yield from unanswered.backend_lines(repeats_reads=True)
     for number, target in enumerate(backend.slots):
-        weight = "" if backend.weight(number) == 1 else f" weight {backend.weight(number)}"
+        weight = " weight 0" if number in backend.sticky_only else ""
         yield f"server s{number} {target or f'{UNUSED} disabled'}{weight}{pool}"
