@@ -27,7 +27,10 @@ FEATURES = [
     ("healthchecks", "services/test_services", "an_unhealthy_task_is_replaced"),
     ("secrets, configs", "services/test_secrets", "secrets_and_configs_from_creation"),
     ("a routing mesh", "services/test_updates_under_load", "nothing_fails_by_update_scale"),
-    ("encrypted overlay", "networks/test_networks", "an_encrypted_network_carries"),
+    ("one switch", "networks/test_traffic_switch", "switching_on_and_off_interrupts_nothing"),
+    ("behind a home router", "networks/test_home_workers", "the_pair_syncs_without_a_leader"),
+    ("near their data", "networks/test_sites", "connections_spill_over_only_while"),
+    ("overlay networks", "networks/test_networks", "an_encrypted_network_carries"),
     ("exits with 0 only if", "services/test_releases", "exit_codes_say_what_runs"),
     ("serves a service on every node", "test_main_jobs", "every_node_serves_a_route"),
     ("another ACME CA", "routes/test_acme", "one_order_serves_all_nodes"),
@@ -79,6 +82,8 @@ def names_in_ci(file):
     """The functions of a file that are not marked as exhaustive, by a decorator or by ``pytestmark``."""
     body = ast.parse((ROOT / "integration" / f"{file}.py").read_text()).body
     marks = [node for node in body if isinstance(node, ast.Assign)]
+    classes = [node for node in body if isinstance(node, ast.ClassDef) and not node.decorator_list]
+    body += [node for parent in classes for node in parent.body]
     return [
         node.name
         for node in body
