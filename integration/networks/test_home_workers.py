@@ -25,7 +25,6 @@ from tests.support.restic_programs import serve_s3
 HOMES = ("w1", "w2")
 REFUSAL = "cannot be a manager: managers must reach each other"
 QUICK = ("--update-monitor=100ms", "--stop-grace-period=1s")
-exhaustive = pytest.mark.exhaustive
 
 
 @contextmanager
@@ -92,7 +91,7 @@ class TestTwoHomes:
         shop.manager.start()
         wait_for("all nodes", lambda: len(shop.cluster.ready(shop.manager)) == 3)
 
-    @exhaustive
+    @pytest.mark.exhaustive
     def test_an_image_built_at_home_serves_a_route_a_name_and_an_idle_forward(self, shop, tmp_path):
         m1, cluster = shop.manager, shop.cluster
         (tmp_path / "Dockerfile").write_text("FROM hello:1\nRUN echo home >/built\n")
@@ -125,7 +124,7 @@ class TestTwoHomes:
                 forward.terminate()
         m1.ctl("service", "rm", "web", "echo", "public")
 
-    @exhaustive
+    @pytest.mark.exhaustive
     @pytest.mark.parametrize("end", ["source", "target"])
     @pytest.mark.parametrize("kind", ["public", "private"])
     def test_a_new_address_needs_no_command(self, shop, end, kind):
@@ -149,7 +148,7 @@ class TestTwoHomes:
         assert "state.new=down" not in m1.ctl(*events).stdout
         wait_for("a clean status", lambda: has_clean_status(m1))
 
-    @exhaustive
+    @pytest.mark.exhaustive
     def test_a_backup_a_rewind_and_a_move(self, shop, tmp_path):
         m1, switch = shop.manager, shop.cluster.switch
         with serve_s3(tmp_path / "s3", switch.address, prefix=inside(switch.namespace)) as s3:
@@ -172,7 +171,7 @@ class TestTwoHomes:
         assert m1.ctl("exec", "shop_db.1", "ls", "/data").stdout == "rows\n"
         assert shop.rows(shop.target)
 
-    @exhaustive
+    @pytest.mark.exhaustive
     def test_blocked_udp_is_reported(self, shop):
         block(shop.cluster, "w1", "meta l4proto udp")
         advice = "allow outgoing traffic to UDP ports 51840 and 51841"
@@ -180,7 +179,7 @@ class TestTwoHomes:
         assert not has_clean_status(shop.manager)
 
 
-@exhaustive
+@pytest.mark.exhaustive
 def test_two_homes_outlast_the_host_of_the_leader_and_then_fail_over():
     managers = ("m1", "m2", "m3")
     with swarm("hb", managers, HOMES, w1="home", w2="home") as cluster:
@@ -200,7 +199,7 @@ def test_two_homes_outlast_the_host_of_the_leader_and_then_fail_over():
         assert shop.rows(shop.target) > ROWS_PER_SECOND * GRANT_SECONDS
 
 
-@exhaustive
+@pytest.mark.exhaustive
 def test_only_a_node_that_accepts_connections_becomes_a_manager():
     with swarm("hc", ("m1",), (), w1="home", w2="one-to-one") as cluster:
         m1, w1, w2 = cluster.hosts.values()
@@ -231,7 +230,7 @@ def test_only_a_node_that_accepts_connections_becomes_a_manager():
         wait_for("w2 to be a manager", lambda: is_manager(w2))
 
 
-@exhaustive
+@pytest.mark.exhaustive
 def test_a_home_worker_learns_of_a_moved_manager_from_a_peer():
     with swarm("hd", ("m1",), HOMES, w1="home") as cluster:
         m1, _, w2 = cluster.hosts.values()
@@ -243,7 +242,7 @@ def test_a_home_worker_learns_of_a_moved_manager_from_a_peer():
         wait_for("a clean status", lambda: has_clean_status(m1))
 
 
-@exhaustive
+@pytest.mark.exhaustive
 def test_a_lost_address_can_be_declared_as_that_of_a_router():
     with swarm("he", ("m1",), ("w1",)) as cluster:
         m1, w1 = cluster.hosts.values()

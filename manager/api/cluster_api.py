@@ -54,7 +54,6 @@ from manager.cluster.forwarding.session_relay import (
 )
 from manager.cluster.forwarding.volume_relay import MOVE, VOLUMES, VolumeRelay
 from manager.cluster.node_ca.removed_nodes import is_removed, removal
-from manager.cluster.traffic.nat import is_behind_nat
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.logbroker import server as log_server
 from manager.dispatcher.logbroker.broker import LogBroker
@@ -336,7 +335,7 @@ class ManagerEndpoints:
         requested = await _member_request(request)
         if not self._manager.leads:
             return self._misdirected()
-        host, _ = host_and_port(requested.address)
+        host_and_port(requested.address)
         node_id = caller.identity.node_id
         await self._manager.store.up_to_date()
         node = self._manager.store.state.nodes.get(node_id)
@@ -344,8 +343,7 @@ class ManagerEndpoints:
             raise ForbiddenError(f"node {node_id} is not part of this swarm")
         if node.spec.role is not Role.MANAGER:
             raise ForbiddenError(f"node {node_id} has the role worker, not manager")
-        is_translated = host != caller.address or is_behind_nat(node)
-        if is_translated or traffic_of(self._manager.store.state.cluster()).encrypts:
+        if traffic_of(self._manager.store.state.cluster()).encrypts:
             await self._check_reachable(node, requested.address)
         peer = Peer(member_id=requested.member_id, node_id=node_id, address=requested.address)
         async with self._manager.feature_gate.admit(node_id, requested.features):

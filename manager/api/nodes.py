@@ -93,11 +93,12 @@ class Nodes:
         spec = await parse_body(request, parse_node_spec)
         abandons = flag(request, "abandon-volumes")
         warnings: Sequence[str] = ()
+        of_promotion: Sequence[str] = ()
         before = store.state.find_node(request.match_info["id"])
         if spec.role is Role.MANAGER and before.spec.role is Role.WORKER:
             from manager.cluster.traffic.inbound import check_promotion  # noqa: PLC0415 - rarely needed
 
-            await check_promotion(store.state, before.id, self._clock)
+            of_promotion = await check_promotion(store.state, before.id, self._clock)
 
         def decide() -> list[Change]:
             nonlocal warnings
@@ -112,7 +113,7 @@ class Nodes:
             return _changes(store.state, node, changed)
 
         await update_in_sequence(store, decide)
-        return _response(warnings)
+        return _response([*of_promotion, *warnings])
 
     async def remove(self, request: web.Request) -> web.Response:
         """``DELETE /nodes/{id}``."""

@@ -16,8 +16,9 @@ from common.errors import (
     ForbiddenError,
     UnavailableError,
 )
+from common.features import MESH
 from common.ids import ID_LENGTH
-from common.model.cluster import Cluster, RootCa
+from common.model.cluster import Cluster, RootCa, traffic_of
 from common.model.engine_json import parse
 from common.model.node import (
     Availability,
@@ -37,6 +38,7 @@ from manager.cluster.node_ca.renewals import RENEW, Renewals
 from manager.cluster.node_ca.roots import ca_cluster, sign_certificate
 from manager.cluster.rate_limit import CERTIFICATES_BURST, CERTIFICATES_PER_SECOND, TokenBucket
 from manager.store.changes import Create
+from manager.store.state import State
 from manager.store.store import Store
 
 ISSUES_MAX: Final = 16
@@ -111,8 +113,6 @@ class CaServer:
         return web.Response(body=root, content_type="application/x-pem-file")
 
     async def _certificate(self, request: web.Request, caller: Caller) -> web.Response:
-        from manager.cluster.traffic import admission  # noqa: PLC0415 - only for a join
-
         requested = parse(CertificateRequest, await read_json_body(request), "the request")
         issued = await self.issue(requested, caller.address)
         return json_response(
@@ -121,7 +121,7 @@ class CaServer:
                 "ClusterID": issued.cluster_id,
                 "Role": issued.role.value,
                 "Certificate": issued.certificate,
-                "Warnings": admission.warnings(self._store.state, requested, caller.address),
+                "Warnings": join_warnings(self._store.state, requested, caller.address),
             }
         )
 
@@ -174,8 +174,6 @@ class CaServer:
             ForbiddenError: the node exists with another role, the token is no longer valid, or the node's release is
                 too old for a manager, or it cannot encrypt its traffic as the swarm does.
         """
-        from manager.cluster.traffic import admission  # noqa: PLC0415 - only for a join
-
         await self._store.up_to_date()
         if role_of_token(requested.token, ca_cluster(self._store.state).root_ca) is not role:
             raise ForbiddenError(
@@ -189,7 +187,7 @@ class CaServer:
             name = requested.description.hostname or node_id
             if reason := manager_refusal(self._store.state.cluster(), name, requested.features):
                 raise ForbiddenError(reason)
-        admission.check(self._store.state, requested)
+        check_encryption(self._store.state, requested)
         if node_id not in self._store.state.nodes:
             try:
                 await self._store.propose([Create(object=_new_node(node_id, role, requested))])
@@ -200,6 +198,32 @@ class CaServer:
             raise UnavailableError("the node was removed during the request")
         if node.spec.role is not role:
             raise ForbiddenError(f"node {node_id} is already a {node.spec.role}")
+
+
+def check_encryption(state: State, requested: CertificateRequest) -> None:
+    """Raises ``ForbiddenError`` if the node would get tasks that reach nothing."""
+    traffic = traffic_of(state.cluster())
+    if (traffic.encrypts or traffic.is_switching) and not requested.can_encrypt:
+        is_current = MESH in requested.features
+        remedy = "install wireguard-go, and restart swarmd" if is_current else "upgrade swarmd"
+        raise ForbiddenError(f"this swarm encrypts all traffic, and this host cannot: {remedy}")
+
+
+def join_warnings(state: State, requested: CertificateRequest, caller: str) -> list[str]:
+    """For the user who joins the node."""
+    from manager.cluster.traffic.exposure import REMEDY, exposure, has_clear_text  # noqa: PLC0415 - only for a join
+
+    text = exposure(
+        observed=caller,
+        advertised=requested.address,
+        data_path=requested.data_path_address,
+        own=requested.source_addresses,
+    )
+    warning = (
+        f"this node {text}, and its overlay traffic is not encrypted, including requests that arrive by HTTPS: "
+        f"run `{REMEDY}` on a manager"
+    )
+    return [warning] if text and has_clear_text(state) else []
 
 
 def _new_node(node_id: str, role: Role, requested: CertificateRequest) -> Node:

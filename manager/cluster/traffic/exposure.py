@@ -4,8 +4,8 @@ from collections.abc import Collection
 from typing import Final
 
 from common.model.cluster import traffic_of
-from common.model.node import SOURCE_ADDRESSES_MAX
 from common.network.addresses import ip_address
+from manager.cluster.traffic.nat import is_remote, is_translated
 from manager.store.state import State
 
 REMEDY: Final = "swarmctl swarm update --encrypt-traffic"
@@ -25,11 +25,7 @@ def exposure(*, observed: str, advertised: str, data_path: str, own: Collection[
     The address that a manager has ``observed`` says nothing about a separate data path. ``own`` are the host's.
     """
     is_separate = data_path not in ("", advertised)
-    try:
-        used = [*map(ip_address, filter(None, (data_path, "" if is_separate else observed)))]
-    except ValueError:
-        return ""
-    is_complete = 0 < len(own) < SOURCE_ADDRESSES_MAX // 2
-    if is_complete and any(not address.is_loopback and str(address) not in own for address in used):
+    used = [*filter(is_remote, (data_path, "" if is_separate else observed))]
+    if any(is_translated(address, own) for address in used):
         return "is behind NAT"
-    return "has a public address" * any(address.is_global for address in used)
+    return "has a public address" * any(ip_address(address).is_global for address in used)

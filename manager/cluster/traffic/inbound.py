@@ -20,7 +20,12 @@ from common.protocol.upgrade import StreamTarget, UpgradeRefusedError
 from common.system.clock import Clock
 from manager.cluster.connectivity import shown_name
 from manager.cluster.forwarding.session_relay import DialManager
-from manager.cluster.traffic.nat import is_behind_nat, may_be_outgoing_only, valid_address
+from manager.cluster.traffic.nat import (
+    is_behind_nat,
+    is_remote,
+    may_be_outgoing_only,
+    valid_address,
+)
 from manager.store.changes import Update
 from manager.store.state import State
 from manager.store.store import Store
@@ -71,7 +76,9 @@ async def _mark(store: Store, node_id: str, *, is_outgoing_only: bool) -> None:
 async def accepts_connections(dial: DialManager, slots: asyncio.Semaphore, node: Node) -> bool:
     """Whether its peer listener or its router answers. An open port is no proof: it may be the NAT router's own."""
     own, public = node.description, node.status.addr
-    hosts = filter(None, {public, valid_address(own.data_path_address)} if own.image_port else ())
+    hosts = filter(
+        is_remote, {public, valid_address(own.data_path_address)} if own.image_port else ()
+    )
     async with slots:
         tests = [is_node_at(dial, node.id, f"[{host}]:{own.image_port}") for host in hosts]
         if own.router.is_serving:
@@ -110,8 +117,8 @@ async def _is_router_at(host: str, port: int, tls: ssl.SSLContext | None) -> boo
         return False
 
 
-async def check_promotion(state: State, node_id: str, clock: Clock) -> None:
-    """Refuses a worker behind NAT that does not answer at its advertised address.
+async def check_promotion(state: State, node_id: str, clock: Clock) -> list[str]:
+    """Refuses a worker behind NAT that does not answer at its advertised address. A plain swarm only returns a warning.
 
     A worker does not listen at the managers' port, so a reset counts as an answer. Its join of the Raft group is
     tested again, with its certificate.
@@ -120,11 +127,20 @@ async def check_promotion(state: State, node_id: str, clock: Clock) -> None:
     while _is_registering(node := state.find_node(node_id), clock.now()):
         await clock.sleep(_POLL_SECONDS)
     if not is_behind_nat(node) or (is_down(node) and not node.is_outgoing_only):
-        return
+        return []
     host = valid_address(node.description.addresses.advertised)
-    ports = filter(None, (DEFAULT_SWARM_PORT, node.description.image_port) if host else ())
-    if not any(await gather_all(_answers(host, port) for port in ports)):
+    # At the private address of an outgoing-only node, some other host might answer.
+    may_answer = is_remote(host) and not (node.is_outgoing_only and may_be_outgoing_only(node))
+    ports = filter(None, (DEFAULT_SWARM_PORT, node.description.image_port) if may_answer else ())
+    if any(await gather_all(_answers(host, port) for port in ports)):
+        return []
+    if traffic_of(state.cluster()).encrypts:
         raise unreachable_manager(node, host)
+    warning = (
+        f"node {shown_name(node)} accepts no connection at {host}, so other nodes cannot reach it "
+        "if it becomes the leader: demote it, or forward its ports"
+    )
+    return [warning]
 
 
 def _is_registering(node: Node, now: float) -> bool:

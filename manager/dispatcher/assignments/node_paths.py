@@ -2,13 +2,13 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
-from ipaddress import ip_address
 from typing import Final
 
 from common.model.node import Node, Role, is_down
 from common.network.data_path import Transport
 from common.protocol.network_records import NodeRecord
 from manager.cluster.connectivity import Nodes, broken_paths, proven_isolation, unreachable
+from manager.cluster.traffic.nat import is_remote
 from manager.routes.proxies import source_addresses
 from manager.store.watch import Changed
 
@@ -38,17 +38,11 @@ def with_connectivity(record: NodeRecord, nodes: Nodes) -> NodeRecord:
 
 
 def _endpoints(node: Node, data_path_address: str) -> tuple[str, ...]:
-    """The data path address, the observed one, then those of its interfaces. An agent can claim any address."""
+    """The data path address, the observed one, then those of its interfaces."""
     found: list[str] = []
-    counts = {4: 0, 6: 0}
-    for text in dict.fromkeys((data_path_address, *source_addresses(node))):
-        address = ip_address(text)
-        # A first byte of 0 covers the unspecified addresses, and IPv4 addresses mapped to IPv6.
-        is_local = address.is_loopback or address.is_link_local or not address.packed[0]
-        if not (is_local or address.is_multicast or address.is_reserved):
-            counts[address.version] += 1
-            if counts[address.version] <= ENDPOINTS_PER_VERSION_MAX:
-                found.append(text)
+    for text in filter(is_remote, dict.fromkeys((data_path_address, *source_addresses(node)))):
+        if sum((":" in other) == (":" in text) for other in found) < ENDPOINTS_PER_VERSION_MAX:
+            found.append(text)
     return tuple(found)
 
 

@@ -132,7 +132,7 @@ class AddressCheck:
             where = _data_path(node) + " on encrypted networks" * is_partly
             reasons = (
                 f"{listed(names, len(names))} cannot reach it at {where}",
-                self._nat_advice()
+                self._nat_advice(_suggestion(node))
                 if node.is_outgoing_only
                 else self._advice(witnesses, "that node", _suggestion(node)),
             )
@@ -147,9 +147,12 @@ class AddressCheck:
             )
             yield replace(problem, is_note=is_note)
 
-    def _nat_advice(self) -> str:
+    def _nat_advice(self, address: str = "ADDRESS") -> str:
         if not traffic_of(self._cluster).encrypts:
-            return "a node behind NAT needs `swarmctl swarm update --encrypt-traffic`"
+            return (
+                "a node behind NAT needs `swarmctl swarm update --encrypt-traffic`; if its ports are forwarded, "
+                f"run `{SET_ADDRESS} --advertise-addr {address}` on it"
+            )
         ports = ports_text(self._cluster, encrypted=True)
         return f"allow outgoing traffic to {ports} behind NAT, and open those ports on the managers"
 

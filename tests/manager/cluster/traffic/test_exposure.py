@@ -1,12 +1,16 @@
 """Who is warned of clear text, and who may join a swarm that encrypts."""
 
+from dataclasses import replace
+
 import pytest
 
-from common.errors import ForbiddenError
+from common.errors import ForbiddenError, InvalidInputError
 from common.features import SUPPORTED
+from common.model.node import NodeAddresses
 from common.model.traffic import Traffic
-from manager.cluster.node_ca.server import CertificateRequest
-from manager.cluster.traffic import admission
+from common.system.clock import SystemClock
+from manager.cluster.node_ca.server import CertificateRequest, check_encryption, join_warnings
+from manager.cluster.traffic import inbound
 from manager.cluster.traffic.exposure import exposure
 from manager.status.problems.clear_text import clear_text_problems
 from tests.support.builders import ingress
@@ -40,13 +44,27 @@ def test_clear_text_is_a_warning_and_a_note(names, encrypts, notes):
     nodes = (described(node, data_path_address=PUBLIC) for node in probing(names))
     state = encrypting(Traffic(encrypts=encrypts), ingress(), *nodes)
     assert [problem.is_note for problem in clear_text_problems(state, 0.0)] == [True] * notes
-    assert bool(admission.warnings(state, CertificateRequest(), PUBLIC)) != encrypts
+    assert bool(join_warnings(state, CertificateRequest(), PUBLIC)) != encrypts
 
 
 @pytest.mark.parametrize(("features", "remedy"), [((), "upgrade"), (SUPPORTED, "wireguard-go")])
 def test_a_host_that_cannot_encrypt_cannot_join(features, remedy):
     state, request = encrypting(Traffic(encrypts=True)), CertificateRequest(features=features)
-    admission.check(encrypting(Traffic()), request)
-    admission.check(state, CertificateRequest(can_encrypt=True))
+    check_encryption(encrypting(Traffic()), request)
+    check_encryption(state, CertificateRequest(can_encrypt=True))
     with pytest.raises(ForbiddenError, match=remedy):
-        admission.check(state, request)
+        check_encryption(state, request)
+
+
+@pytest.mark.parametrize("advertised", [PRIVATE, "127.0.0.1"])
+async def test_only_a_swarm_that_encrypts_refuses_a_manager_behind_nat(advertised, monkeypatch):
+    monkeypatch.setattr(inbound, "_answers", pytest.fail)
+    addresses = NodeAddresses(advertised=advertised)
+    node = described(probing("a")[0], source_addresses=(PRIVATE,), addresses=addresses)
+    node = replace(
+        node, status=replace(node.status, addr=PUBLIC), is_outgoing_only=advertised == PRIVATE
+    )
+    [warning] = await inbound.check_promotion(encrypting(Traffic(), node), "a", SystemClock())
+    assert "accepts no connection" in warning
+    with pytest.raises(InvalidInputError, match="cannot be a manager"):
+        await inbound.check_promotion(encrypting(Traffic(encrypts=True), node), "a", SystemClock())
