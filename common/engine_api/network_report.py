@@ -16,6 +16,7 @@ from common.protocol.network_records import (
     Record,
     RouterRecord,
     ServedRoute,
+    ServiceRecord,
 )
 from common.routes.labels import Route
 
@@ -37,6 +38,7 @@ _RELEASED_FIELDS: Final[Mapping[type, int]] = {
     Route: 9,
     NetworkRecord: 2,
     Network: 8,
+    ServiceRecord: 8,
 }
 """How many fields each of these had in release 0.3.0."""
 

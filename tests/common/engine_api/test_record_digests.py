@@ -3,13 +3,16 @@
 from dataclasses import replace
 
 from common.engine_api.network_report import digest
+from common.model.endpoint import PortConfig
 from common.model.network import Network, NetworkSpec
 from common.protocol.network_records import (
     HostRecord,
+    Locality,
     NetworkRecord,
     NodeRecord,
     RouterRecord,
     ServedRoute,
+    ServiceRecord,
     Sleep,
 )
 from common.routes.labels import Route
@@ -33,3 +36,15 @@ def test_appended_fields_leave_the_digests_of_release_0_3_0_unchanged():
 def test_retired_subnets_leave_the_digest_of_release_0_4_0_unchanged():
     network = Network(id="n", spec=NetworkSpec(name="ingress"), retired_subnets=("10.0.0.0/24",))
     assert digest(NetworkRecord(network=network)) == "3c53708bd3113a8c"
+
+
+def test_locality_leaves_the_digest_of_release_0_4_0_unchanged():
+    service = ServiceRecord(
+        network_id="n",
+        service_id="s",
+        name="web",
+        virtual_ips=("10.0.0.2",),
+        ports=(PortConfig(target_port=80),),
+        locality=Locality(),
+    )
+    assert digest(service) == "5d70ba295b3fb01e"
