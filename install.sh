@@ -28,7 +28,7 @@ usage: ./install.sh [install] [--force] [--prepared] [--no-start] [--docker-sock
              $answer_seconds seconds, the previous one is restored.
   prepare    Only build this release, for a later install --prepared. The running release is not touched.
   rollback   Return to the previous release. Refused on a manager whose swarm has enabled a feature that the previous
-             release lacks.
+             release lacks, and if that release cannot encrypt all traffic as the swarm does.
   repair     Rebuild the installed release for the Python of this host, after an upgrade of the distribution.
   uninstall  Stop swarmd, remove the installed files, and revert swarmd's changes to this host. Refused while containers
              are running or the node is in a swarm; --force stops them and leaves the swarm.
@@ -124,8 +124,16 @@ missing_features() {
     done <"$1" | paste -sd ' ' -
 }
 
-# Fails, and says why, if this node is a manager whose Raft log a release cannot read. swarmd need not run.
-can_manage() {
+# Fails, and says why, if this node is a manager whose Raft log a release cannot read, or if the release would send
+# encrypted traffic in clear. swarmd need not run.
+can_run() {
+    if [ -e "$(swarm_directory)/../agent/assignments.encrypted" ] && ! grep -qsx mesh "$(opt)/$1/share/features"; then
+        cat >&2 <<END_REFUSAL
+This swarm encrypts all traffic, and $1 would send this node's in clear. To run it on this host, first run
+swarmctl swarm update --encrypt-traffic=false on a manager, or swarmctl swarm leave here.
+END_REFUSAL
+        return 1
+    fi
     missing=$(missing_features "$(swarm_directory)/raft/features" "$1")
     [ -n "$missing" ] || return 0
     cat >&2 <<END_REFUSAL
@@ -153,6 +161,7 @@ warn_of_lost_features() {
             routes) lost="this node serves no routes, and gets no tasks of services that have one" ;;
             standby) lost="this node keeps no standbys, and those of its own volumes are no longer updated" ;;
             protection) lost="this node serves no wildcard routes, refuses routes with forward auth, and gets no tasks that need the feature" ;;
+            mesh) lost="this node does not prefer nearby tasks, and the swarm cannot encrypt all traffic" ;;
             *) lost="tasks that need it no longer run on this node" ;;
         esac
         say "warning: $1 lacks the feature $feature: $lost"
@@ -197,7 +206,7 @@ build_release() {
     ln -s ../swarmd "$directory/share/doc/swarmd" # pip has put the manual there, in the layout that its links need
     cp "$here"/examples/host/* "$directory/share/"
     "$directory/bin/python" -I -c 'from common.features import SUPPORTED; print(*SUPPORTED, sep="\n")' >"$directory/share/features"
-    can_manage "$release" || die "not installed: nothing was changed"
+    can_run "$release" || die "not installed: nothing was changed"
     warn_of_lost_features "$release"
     [ -n "$root" ] || warn_of_restic
     trap - EXIT
@@ -369,7 +378,7 @@ take_prepared() {
     directory=$(opt)/$release
     if [ -z "$release" ] || [ ! -d "$directory" ]; then die "no release is prepared: run ./install.sh prepare"; fi
     if needs_repair "$release"; then repair_release "$release"; fi
-    can_manage "$release" || die "not installed: nothing was changed"
+    can_run "$release" || die "not installed: nothing was changed"
     rm "$(opt)/prepared"
 }
 
@@ -395,7 +404,7 @@ install() {
     if ! restart; then
         journalctl -u swarmd.service -n 20 --no-pager >&2 || true
         [ -n "$was" ] || die "swarmd is not responding; see journalctl -u swarmd"
-        can_manage "$was" || die "the new release is not responding, and $was cannot be restored; see journalctl -u swarmd"
+        can_run "$was" || die "the new release is not responding, and $was cannot be restored; see journalctl -u swarmd"
         say "the new release is not responding: restoring $was"
         switch_to "$was"
         rm -rf "${directory:?}" "$(opt)/previous"
@@ -419,7 +428,7 @@ rollback() {
     need_root rollback
     previous=$(release_of previous)
     if [ -z "$previous" ] || [ ! -x "$(opt)/$previous/bin/swarmd" ]; then die "there is no previous release to roll back to"; fi
-    can_manage "$previous" || die "not rolled back: nothing was changed"
+    can_run "$previous" || die "not rolled back: nothing was changed"
     if needs_repair "$previous"; then repair_release "$previous"; fi
     warn_of_lost_features "$previous"
     say "rolling back to $previous"

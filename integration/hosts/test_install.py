@@ -277,6 +277,16 @@ def test_rollback_says_what_it_cannot_undo(
     assert (done.returncode, current) == ((1, "0.2.0-2") if expected == REFUSED else (0, "0.1.0-1"))
 
 
+@pytest.mark.parametrize(("features", "is_refused"), [("volumes\n", True), ("mesh\n", False)])
+def test_a_worker_that_encrypts_is_not_rolled_back_to_clear_text(
+    features: str, is_refused: bool, tmp_path: Path
+) -> None:
+    files = {**NODE, "var/lib/swarmd/agent/assignments.encrypted": ""}
+    _upgraded_host(tmp_path, {**files, "opt/swarmd/previous/share/features": features})
+    done = _install("rollback", "--root", str(tmp_path))
+    assert (done.returncode, "in clear" in done.stderr) == (is_refused, is_refused)
+
+
 @pytest.mark.parametrize(("files", "current"), [(NODE, "0.1.0-1"), (MANAGER, "0.2.0-2")])
 def test_a_failed_upgrade_is_undone_only_if_the_previous_release_can_read_the_log(
     files: dict[str, str], current: str, tmp_path: Path
