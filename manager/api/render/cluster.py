@@ -27,7 +27,11 @@ def render_cluster_info(cluster: Cluster) -> Json:
         "SubnetSize": cluster.subnet_size,
         "DataPathPort": cluster.data_path_port,
         "SwarmdFeatures": list(cluster.features),
-        **({"SwarmdEncryptTraffic": True} if cluster.traffic.encrypts else {}),
+        **(
+            {"SwarmdEncryptTraffic": True}
+            if cluster.traffic.encrypts and not cluster.traffic.is_switching
+            else {}
+        ),
         **({"SwarmdPreferNearby": True} if cluster.traffic.prefers_nearby else {}),
     }
 

@@ -9,6 +9,7 @@ from common.errors import ConflictError
 from common.features import SUPPORTED
 from common.model.node import NodeState, OverlayReport
 from common.model.traffic import Traffic, TrafficStage
+from manager.api.render.cluster import render_cluster_info
 from manager.cluster.traffic import switch
 from manager.cluster.traffic.loop import TrafficLoop
 from manager.status.problems.clear_text import clear_text_problems
@@ -127,3 +128,9 @@ def test_the_encryption_can_be_turned_off_while_a_node_is_down():
     swarm.request(encrypts=False)
     swarm.run("ma", steps=4)
     assert swarm.outcome("off") == "succeeded: "
+
+
+@pytest.mark.parametrize("stage", TrafficStage)
+def test_the_swarm_is_shown_as_encrypted_only_after_the_switch(stage):
+    shown = render_cluster_info(encrypting(Traffic(encrypts=True, stage=stage)).cluster())
+    assert ("SwarmdEncryptTraffic" in shown) == (stage is ENCRYPTED)
