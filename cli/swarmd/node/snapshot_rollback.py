@@ -6,22 +6,26 @@ The node keeps its ID and address, so workers reconnect and volumes stay claimed
 import asyncio
 import logging
 from dataclasses import replace
+from pathlib import Path
 
 from cli.swarmd.node.init import first_credentials, first_node, only_manager_changes
 from cli.swarmd.node.lifecycle import Lifecycle
 from cli.swarmd.node.member_address import new_member_id
 from cli.swarmd.node.state_directory import Membership, NodePaths
-from common.errors import ConflictError, InvalidInputError
+from common.errors import ConflictError, InvalidInputError, os_errors
 from common.model.cluster import DEFAULT_CERT_EXPIRY_SECONDS, Cluster
 from common.model.node import Availability
+from common.model.traffic import TrafficStage
 from common.pki.lock import Lock
+from common.protocol.network_records import NodeRecord
 from manager.cluster.clock.clocks import SwarmClock
 from manager.cluster.features import downgrade_refusal
-from manager.data.restores.rolled_back_state import rolled_back_objects
+from manager.data.restores.rolled_back_state import rolled_back_objects, with_present_encryption
 from manager.raft.replicated_log import ReplicatedLog
 from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
 from manager.store.state import State
 from manager.volumes.history_notes import rolled_back
+from worker.agent.state_file import StateFile
 
 INTERRUPTED = "a snapshot rollback was interrupted: run `swarmctl swarm snapshot rollback` again"
 """Stored as ``Membership.removed`` until the new log is complete, so that a restart does not use half of it."""
@@ -42,6 +46,7 @@ async def roll_back(lifecycle: Lifecycle, snapshot_id: str, key: str, *, force: 
     credentials = await asyncio.to_thread(
         first_credentials, cluster.root_ca, after, deps.clock.now(), lifetime
     )
+    sends_encrypted = await asyncio.to_thread(_sends_encrypted, deps.worker.agent.state_path)
     # Before anything is stopped: on a full disk the rollback ends here.
     paths.membership.write(replace(before, removed=INTERRUPTED))
     replaced = lifecycle.running.member.manager if lifecycle.running else None
@@ -52,7 +57,14 @@ async def roll_back(lifecycle: Lifecycle, snapshot_id: str, key: str, *, force: 
     latest = present if present and present.cluster() else saved
     now = SwarmClock(latest, before.node_id, deps.clock).after_all_writes()
     objects = await asyncio.to_thread(rolled_back_objects, saved, present, now)
-    objects["cluster"] = [rolled_back(cluster, now)]
+    objects["cluster"] = [
+        with_present_encryption(
+            rolled_back(cluster, now),
+            present.cluster() if present else None,
+            now,
+            sends_encrypted=sends_encrypted,
+        )
+    ]
     copies = Copies(index=saved.index, epoch=saved.epoch, objects=objects, requests=(), answers=())
     await asyncio.to_thread(paths.forget_all_but_snapshots)
     if lock is not None:
@@ -77,6 +89,13 @@ async def roll_back(lifecycle: Lifecycle, snapshot_id: str, key: str, *, force: 
     lifecycle.set_running(running)
     log.warning("rolled the swarm back to a snapshot", extra={"snapshot": snapshot_id})
     return after.node_id
+
+
+def _sends_encrypted(agent_state: Path) -> bool:
+    with os_errors(f"cannot read {agent_state}"):
+        records = StateFile.read(agent_state).records() if agent_state.exists() else {}
+    nodes = (record for record in records.values() if isinstance(record, NodeRecord))
+    return any(node.stage >= TrafficStage.SENDING for node in nodes)
 
 
 def _check_allowed(lifecycle: Lifecycle, *, force: bool) -> None:

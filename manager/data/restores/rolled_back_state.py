@@ -3,12 +3,14 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from common.features import GUARDS, is_enabled
+from common.features import GUARDS, SUPPORTED, is_enabled
 from common.model.backup import Backup, BackupPhase
 from common.model.clone import Clone, ClonePhase
+from common.model.cluster import Cluster
 from common.model.restore import Restore
 from common.model.secret import Secret
 from common.model.stack import STACK_LABEL
+from common.model.traffic import Traffic, TrafficStage
 from common.model.volume import VolumeCopy, VolumeFacts
 from common.services.jobs import stack_of
 from manager.data.restores.dns_pause import paused
@@ -66,6 +68,27 @@ def rolled_back_objects(
     return objects | {
         table: [replace(row, version=saved.index) for row in rows] for table, rows in kept.items()
     }
+
+
+def with_present_encryption(
+    saved: Cluster, present: Cluster | None, now: float, *, sends_encrypted: bool
+) -> Cluster:
+    """Nodes follow the stored stage at once, so an earlier one would make them send in clear.
+
+    Without a ``present`` cluster, the only evidence is whether this manager's own node ``sends_encrypted``.
+    """
+    if present is not None:
+        traffic = present.traffic
+    elif sends_encrypted:
+        traffic = Traffic(encrypts=True, stage=TrafficStage.ENCRYPTED)
+    else:
+        return saved
+    return replace(
+        saved,
+        traffic=replace(traffic, prefers_nearby=saved.traffic.prefers_nearby, changed_at=now),
+        # The snapshot may predate an upgrade. The gate would open only after nodes have got their records.
+        features=SUPPORTED if traffic.stage else saved.features,
+    )
 
 
 def _clones(saved: State, present: State, now: float) -> Iterable[Clone]:
