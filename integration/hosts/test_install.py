@@ -279,7 +279,7 @@ def test_rollback_says_what_it_cannot_undo(
 
 @pytest.mark.parametrize(("features", "is_refused"), [("volumes\n", True), ("mesh\n", False)])
 def test_a_worker_that_encrypts_is_not_rolled_back_to_clear_text(
-    features: str, is_refused: bool, tmp_path: Path
+    features: str, tmp_path: Path, *, is_refused: bool
 ) -> None:
     files = {**NODE, "var/lib/swarmd/agent/assignments.encrypted": ""}
     _upgraded_host(tmp_path, {**files, "opt/swarmd/previous/share/features": features})
