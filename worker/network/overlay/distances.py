@@ -88,7 +88,7 @@ class SiteSurvey:
 
     @property
     def is_active(self) -> bool:
-        """Whether it needs round trips."""
+        """Whether it needs the kernel's timestamps, which cost a little for every packet of the host."""
         return bool(self._distances)
 
     def add(self, node_id: str, seconds: float, busy_seconds: float, now: float) -> None:
