@@ -81,7 +81,9 @@ def _stores(state: State, service: Service) -> list[Service]:
             if is_new and (other := state.service_named(dependency.service)):
                 names.add(dependency.service)
                 reached.append(other)
-    declared = [other for other in reached[1:] if _keeps_data(other) and not _is_peer(service, other)]
+    declared = [
+        other for other in reached[1:] if _keeps_data(other) and not _is_peer(service, other)
+    ]
     return declared or list(filter(_keeps_data, _neighbours(state, service)))
 
 
