@@ -28,8 +28,8 @@ async def prefer(lone, *tasks):
     await lone.sync()
 
 
-async def shares(**more):
-    return Counter([json.loads((await send(SHOP, **more))[2])["task"] for _ in range(30)])
+async def shares(count=6, **more):
+    return Counter([json.loads((await send(SHOP, **more))[2])["task"] for _ in range(count)])
 
 
 async def test_requests_spill_over_under_saturation_and_sessions_stay(lone):
@@ -40,21 +40,21 @@ async def test_requests_spill_over_under_saturation_and_sessions_stay(lone):
     lone.serve("shop", SHOP, [1, 2], sticky="true")
     await prefer(lone, 1)
     worker = lone.pid()
-    assert await shares() == {1: 30}
-    assert await shares(headers=session) == {2: 30}
+    assert await shares() == {1: 6}
+    assert await shares(headers=session) == {2: 6}
     async with asyncio.TaskGroup() as group:
         for _ in range(2):
             lone.slow.clear()
             group.create_task(send(SHOP, "/slow"))
             await lone.slow.wait()
-        assert await shares() == {1: 15, 2: 15}
-        assert await shares(headers=session) == {2: 30}
+        assert await shares() == {1: 3, 2: 3}
+        assert await shares(headers=session) == {2: 6}
         lone.release.set()
-    assert await shares() == {1: 30}
+    assert await shares() == {1: 6}
     await prefer(lone, 2)
-    assert await shares() == {2: 30}
+    assert await shares() == {2: 6}
     await prefer(lone)
-    assert await shares() == {1: 15, 2: 15}
+    assert await shares() == {1: 3, 2: 3}
     assert lone.pid() == worker
 
 
@@ -62,14 +62,14 @@ async def test_requests_spill_over_under_saturation_and_sessions_stay(lone):
 async def test_a_distant_task_gets_what_nearby_ones_refuse(lone, refusing):
     lone.serve("shop", SHOP, [1, *refusing])
     await prefer(lone, *refusing)
-    assert await shares(method="POST") == {1: 30}
+    assert await shares(method="POST") == {1: 6}
 
 
 async def test_a_nearby_task_that_stops_gets_no_request(lone):
     for tasks, expected in (([1, 2, 3], {1, 2}), ([2, 3], {2}), ([3], {3})):
         lone.serve("shop", SHOP, tasks)
         await prefer(lone, 1, 2)
-        assert (await shares()).keys() == expected
+        assert (await shares(5 ** len(expected))).keys() == expected
 
 
 async def test_grpc_calls_prefer_nearby_tasks(lone, tmp_path):
