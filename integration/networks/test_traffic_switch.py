@@ -236,3 +236,22 @@ def test_return_paths_follow_and_a_rebooted_node_sends_nothing_in_clear(swarm: S
         swarm.m1.wait_networks()
         run_all(swarm.flows()[0])
     assert not seen.plain_vxlan_frames
+
+
+@pytest.mark.exhaustive
+def test_a_worker_that_is_rolled_back_to_0_4_0_sends_nothing_in_clear(swarm: Swarm) -> None:
+    swarm.switch(on=True)
+    w1, current = swarm.w1, swarm.w1.release
+    with capture(swarm.cluster.switch, [PLANTED]) as seen:
+        former_release.switch(w1, former_release.checkout(former_release.V0_4_0))
+        # It cannot create its own encrypted device beside the present one.
+        wait_for("the records to be applied", lambda: "already uses VNI" in w1.tail())
+        sender = swarm.open(swarm.web, socket.AF_INET, UDP)
+        sender.sendto(PLANTED.encode(), (swarm.client.address, PORT))
+        w1.power_cut()
+        swarm.cluster.start("w1")
+        wait_for("the page", lambda: swarm.m1.page(check=False))
+        former_release.switch(w1, current)
+        swarm.m1.wait_networks()
+        assert swarm.m1.page()
+    assert (seen.plain_vxlan_frames, seen.found) == (0, {})

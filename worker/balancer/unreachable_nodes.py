@@ -11,6 +11,7 @@ from itertools import islice
 
 from common.model.traffic import TrafficStage
 from common.network.data_path import Transport, mesh_address, stand_in_text
+from common.network.forced_encryption import without_forced_encryption
 from common.protocol.network_records import EndpointRecord, NetworkRecord, NodeRecord, Record
 
 ASKED_TASKS_MAX = 2
@@ -56,7 +57,9 @@ class EffectiveRecords:
         own = received.get(f"node/{self._node_id}")
         self._encrypts_all = isinstance(own, NodeRecord) and own.stage >= TrafficStage.SENDING
         touched = {self._drop(key) for key in changed if key in self._served}
-        present = {key: received[key] for key in changed if key in received}
+        present = {
+            key: without_forced_encryption(received[key]) for key in changed if key in received
+        }
         for key in changed:
             self.records.pop(key, None)
         self.records.update(present)

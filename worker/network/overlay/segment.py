@@ -128,7 +128,7 @@ class Segment:
             mac = plan.gateway_mac.hex(":")
             links.create_bridge(self.inside, BRIDGE, mac=mac, mtu=plan.mtu, snooping=False)
             self._has = None
-        if plan.receiver is None and plan.other_device in present:
+        if (other := present.get(plan.other_device)) and other.vxlan != plan.receiver:
             links.delete(self.inside, plan.other_device)
         self._sender, self.has_receiver = plan.device, False
         self._shape_device(plan.device, plan.vxlan, plan, underlay)
