@@ -25,7 +25,6 @@ from tests.support.restic_programs import serve_s3
 HOMES = ("w1", "w2")
 REFUSAL = "cannot be a manager: managers must reach each other"
 QUICK = ("--update-monitor=100ms", "--stop-grace-period=1s")
-exhaustive = pytest.mark.exhaustive
 
 
 @contextmanager
@@ -71,13 +70,14 @@ def has_clean_status(manager):
 
 class TestTwoHomes:
     @pytest.fixture(scope="class")
-    def shop(self):
+    @classmethod
+    def shop(cls):
         with swarm("ha", ("m1",), HOMES, w1="home", w2="home") as cluster:
             yield protect(cluster)
 
     def test_exec_logs_and_metrics(self, shop):
         m1 = shop.manager
-        assert m1.ctl("service", "exec", "shop_db", "head", "-1", "/data/rows").stdout == "1\n"
+        assert m1.ctl("exec", "shop_db.1", "head", "-1", "/data/rows").stdout == "1\n"
         assert "found 0" in m1.ctl("service", "logs", "shop_db").stdout
         assert re.search(rf"{shop.source} .*iB", m1.ctl("service", "stats", "shop_db").stdout)
 
@@ -91,11 +91,12 @@ class TestTwoHomes:
         shop.manager.start()
         wait_for("all nodes", lambda: len(shop.cluster.ready(shop.manager)) == 3)
 
-    @exhaustive
+    @pytest.mark.exhaustive
     def test_an_image_built_at_home_serves_a_route_a_name_and_an_idle_forward(self, shop, tmp_path):
         m1, cluster = shop.manager, shop.cluster
         (tmp_path / "Dockerfile").write_text("FROM hello:1\nRUN echo home >/built\n")
-        m1.ctl("--node", shop.source, "build", "-q", "-t", "built:1", tmp_path)
+        cluster["w1"].import_hello("1")
+        m1.ctl("build", "--node=w1", "-q", "-t", "built:1", tmp_path)
         m1.ctl("network", "create", "-d", "overlay", "net")
         create = ("service", "create", *QUICK, "--network=net", "--name")
         route = "--label=swarmd.route=web.localhost:80"
@@ -103,8 +104,8 @@ class TestTwoHomes:
         echo = ("--no-healthcheck", "built:1", "nc", "-ll", "-p", "7", "-e", "cat")
         m1.ctl(*create, "echo", "--constraint=node.hostname==w2", *echo)
         m1.ctl(*create, "public", "--constraint=node.hostname==m1", *echo)
-        assert m1.ctl("service", "exec", "public", "cat", "/built").stdout == "home\n"
-        assert "Hello" in m1.ctl("service", "exec", "echo", "wget", "-qO-", "http://web").stdout
+        assert m1.ctl("exec", "public.1", "cat", "/built").stdout == "home\n"
+        assert "Hello" in m1.ctl("exec", "echo.1", "wget", "-qO-", "http://web").stdout
         curl = ("curl", "-skm5", "--resolve", f"web.localhost:443:{m1.address}")
         assert "Hello" in m1.from_client(*curl, "https://web.localhost").stdout
 
@@ -123,7 +124,7 @@ class TestTwoHomes:
                 forward.terminate()
         m1.ctl("service", "rm", "web", "echo", "public")
 
-    @exhaustive
+    @pytest.mark.exhaustive
     @pytest.mark.parametrize("end", ["source", "target"])
     @pytest.mark.parametrize("kind", ["public", "private"])
     def test_a_new_address_needs_no_command(self, shop, end, kind):
@@ -141,20 +142,13 @@ class TestTwoHomes:
                 "the address",
                 lambda: host.engine.get("/info")["Swarm"]["NodeAddr"] == "192.168.0.9",
             )
-        print("DBG session", end, kind, time.time() - float(since))
         shop.await_copy_of_later_rows(ROWS_PER_SECOND * GRANT_SECONDS)
         assert [task["ID"] for task in m1.running("shop_db")] == [shop.task["ID"]]
         events = ("events", "--since", since, "--until", time.time())
         assert "state.new=down" not in m1.ctl(*events).stdout
-        print(
-            "DBG",
-            time.time() - float(since),
-            shop.cluster[shop.source].ctl(*events).stdout,
-            problems(m1),
-        )
         wait_for("a clean status", lambda: has_clean_status(m1))
 
-    @exhaustive
+    @pytest.mark.exhaustive
     def test_a_backup_a_rewind_and_a_move(self, shop, tmp_path):
         m1, switch = shop.manager, shop.cluster.switch
         with serve_s3(tmp_path / "s3", switch.address, prefix=inside(switch.namespace)) as s3:
@@ -170,35 +164,28 @@ class TestTwoHomes:
             )
             m1.ctl("backup", "now")
         before = time.monotonic()
-        m1.ctl("service", "exec", "shop_db", "touch", "/data/mistake")
+        m1.ctl("exec", "shop_db.1", "touch", "/data/mistake")
         m1.ctl("stack", "rewind", "-y", "--at", f"{time.monotonic() - before + 10:.0f}s", "shop")
         m1.ctl("volume", "move", "shop_data", shop.target)
         wait_for("the task", lambda: m1.running("shop_db"))
-        assert m1.ctl("service", "exec", "shop_db", "ls", "/data").stdout == "rows\n"
+        assert m1.ctl("exec", "shop_db.1", "ls", "/data").stdout == "rows\n"
         assert shop.rows(shop.target)
 
-    @exhaustive
+    @pytest.mark.exhaustive
     def test_blocked_udp_is_reported(self, shop):
         block(shop.cluster, "w1", "meta l4proto udp")
         advice = "allow outgoing traffic to UDP ports 51840 and 51841"
         wait_for("the report", lambda: advice in str(problems(shop.manager)), seconds=120)
-        print("DBG", problems(shop.manager))
         assert not has_clean_status(shop.manager)
 
 
-@exhaustive
+@pytest.mark.exhaustive
 def test_two_homes_outlast_the_host_of_the_leader_and_then_fail_over():
     managers = ("m1", "m2", "m3")
     with swarm("hb", managers, HOMES, w1="home", w2="home") as cluster:
         shop, leader = protect(cluster), cluster.leader()
         cluster.power_cut(leader)
-        t = time.time()
         shop.await_copy_of_later_rows(ROWS_PER_SECOND * (GRANT_SECONDS + 5))
-        print(
-            "DBG",
-            time.time() - t,
-            cluster[shop.source].ctl("events", "--since", t, "--until", time.time()).stdout,
-        )
         manager = next(cluster[name] for name in managers if name != leader)
         assert [task["ID"] for task in manager.running("shop_db")] == [shop.task["ID"]]
 
@@ -212,7 +199,7 @@ def test_two_homes_outlast_the_host_of_the_leader_and_then_fail_over():
         assert shop.rows(shop.target) > ROWS_PER_SECOND * GRANT_SECONDS
 
 
-@exhaustive
+@pytest.mark.exhaustive
 def test_only_a_node_that_accepts_connections_becomes_a_manager():
     with swarm("hc", ("m1",), (), w1="home", w2="one-to-one") as cluster:
         m1, w1, w2 = cluster.hosts.values()
@@ -243,21 +230,19 @@ def test_only_a_node_that_accepts_connections_becomes_a_manager():
         wait_for("w2 to be a manager", lambda: is_manager(w2))
 
 
-@exhaustive
+@pytest.mark.exhaustive
 def test_a_home_worker_learns_of_a_moved_manager_from_a_peer():
     with swarm("hd", ("m1",), HOMES, w1="home") as cluster:
-        m1, w1, w2 = cluster.hosts.values()
+        m1, _, w2 = cluster.hosts.values()
         m1.import_hello("1")
         m1.create_hello("--constraint=node.hostname==w1")
         wait_for("the page", lambda: w2.page(check=False))
         move(m1, 78)
-        wait_for(
-            "w1 to follow", lambda: m1.address in str(w1.engine.get("/info")["Swarm"]), seconds=120
-        )
-        wait_for("the page", lambda: m1.page(check=False))
+        wait_for("the page", lambda: m1.page(check=False), seconds=120)
+        wait_for("a clean status", lambda: has_clean_status(m1))
 
 
-@exhaustive
+@pytest.mark.exhaustive
 def test_a_lost_address_can_be_declared_as_that_of_a_router():
     with swarm("he", ("m1",), ("w1",)) as cluster:
         m1, w1 = cluster.hosts.values()
