@@ -110,7 +110,9 @@ class Channel:
                 self._budget -= 1
                 if len(payload) <= self._bytes_max:  # a task would not get a larger one either
                     self.prober.receive(
-                        int.from_bytes(mac[-2:]), payload, self._frames.waited_seconds()
+                        int.from_bytes(mac[-2:]),
+                        payload,
+                        self._frames.waited_seconds() if self.prober.survey.is_active else 0.0,
                     )
                 if self.check:
                     self.check.receive(payload)
