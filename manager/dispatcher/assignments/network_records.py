@@ -32,6 +32,7 @@ from common.model.task import (
 from common.model.traffic import TrafficStage
 from common.network.addresses import ip_address
 from common.network.data_path import Transport
+from common.network.forced_encryption import with_forced_encryption
 from common.protocol.network_records import (
     ROUTER_KEY,
     ROUTERS,
@@ -521,7 +522,7 @@ def _of_network(network: Network | None, state: State) -> Iterator[Record]:
     if network is not None and network.is_allocated:
         cluster = state.cluster()
         yield NetworkRecord(
-            network=replace(network, version=0, updated_at=0.0),
+            network=replace(with_forced_encryption(network, cluster), version=0, updated_at=0.0),
             data_path_port=cluster.data_path_port if cluster else DEFAULT_DATA_PATH_PORT,
         )
 
