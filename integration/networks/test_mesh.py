@@ -535,7 +535,11 @@ def test_connections_outlast_a_rollback_to_the_rules_of_0_4_0_and_an_upgrade(
             await world.tell(WEB, *made.tasks)
             client, connections = made.containers[0], []
             monkeypatch.setattr(virtual_addresses, "frame", former["frame"])
-            monkeypatch.setattr(virtual_table, "spread", former["spread"])
+            monkeypatch.setattr(
+                virtual_table,
+                "spread",
+                lambda *given, is_sticky, **_: former["spread"](*given, is_sticky=is_sticky),
+            )
             for form in ("daddr . numgen", "daddr . meta mark"):
                 for _ in made.tasks:
                     connections += [await stack.enter_async_context(lasting(client, VIP, 80))]

@@ -26,6 +26,7 @@ WITNESSES_MIN: Final = 2
 WORKER_WITNESSES_MIN: Final = 3
 """The same before it is avoided, unless one is a manager: workers could drop its probes to attract its tasks."""
 NAME_CHARACTERS_MAX: Final = 64
+NAT_REMEDY: Final = "a node behind NAT needs `swarmctl swarm update --encrypt-traffic`"
 Nodes = Mapping[str, Node]
 
 
@@ -56,7 +57,11 @@ class Impairment:
             return f"the data path of node {name} has failed: {self.cause}"
         peers = and_more(sorted(map(shown_name, self.peers)))
         ports = ports_text(cluster, encrypted=self.is_encrypted)
-        return f"node {name} cannot reach {peers} over the overlay: open {ports} between the nodes"
+        remedy = f"open {ports} between the nodes"
+        is_nat = self.node.is_outgoing_only or all(peer.is_outgoing_only for peer in self.peers)
+        if is_nat and not self.is_encrypted:
+            remedy = NAT_REMEDY
+        return f"node {name} cannot reach {peers} over the overlay: {remedy}"
 
 
 def is_encrypted(node: Node, network: Network) -> bool:

@@ -118,7 +118,7 @@ async def _is_router_at(host: str, port: int, tls: ssl.SSLContext | None) -> boo
 
 
 async def check_promotion(state: State, node_id: str, clock: Clock) -> list[str]:
-    """Refuses a worker behind NAT that does not answer at its advertised address. A plain swarm only returns a warning.
+    """Refuses a worker that does not answer at its advertised address. A plain swarm only warns, and only of NAT.
 
     A worker does not listen at the managers' port, so a reset counts as an answer. Its join of the Raft group is
     tested again, with its certificate.
@@ -126,15 +126,16 @@ async def check_promotion(state: State, node_id: str, clock: Clock) -> list[str]
     # Only the first session shows from which address a node connects.
     while _is_registering(node := state.find_node(node_id), clock.now()):
         await clock.sleep(_POLL_SECONDS)
-    if not is_behind_nat(node) or (is_down(node) and not node.is_outgoing_only):
-        return []
     host = valid_address(node.description.addresses.advertised)
+    encrypts = traffic_of(state.cluster()).encrypts
+    is_in_doubt = is_behind_nat(node) or (encrypts and is_remote(host))
+    if not is_in_doubt or (is_down(node) and not node.is_outgoing_only):
+        return []
     # At the private address of an outgoing-only node, some other host might answer.
     may_answer = is_remote(host) and not (node.is_outgoing_only and may_be_outgoing_only(node))
-    ports = filter(None, (DEFAULT_SWARM_PORT, node.description.image_port) if may_answer else ())
-    if any(await gather_all(_answers(host, port) for port in ports)):
+    if may_answer and await _answers(host):
         return []
-    if traffic_of(state.cluster()).encrypts:
+    if encrypts:
         raise unreachable_manager(node, host)
     warning = (
         f"node {shown_name(node)} accepts no connection at {host}, so other nodes cannot reach it "
@@ -148,12 +149,12 @@ def _is_registering(node: Node, now: float) -> bool:
     return is_new and node.status.state is NodeState.UNKNOWN
 
 
-async def _answers(host: str, port: int) -> bool:
+async def _answers(host: str) -> bool:
     try:
         async with asyncio.timeout(CONNECT_SECONDS_MAX):
-            _, writer = await asyncio.open_connection(host, port)
-    except (OSError, OverflowError) as error:
-        return isinstance(error, ConnectionRefusedError) and port == DEFAULT_SWARM_PORT
+            _, writer = await asyncio.open_connection(host, DEFAULT_SWARM_PORT)
+    except OSError as error:
+        return isinstance(error, ConnectionRefusedError)
     writer.close()
     return True
 

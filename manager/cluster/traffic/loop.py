@@ -16,6 +16,10 @@ class TrafficLoop:
     kinds = (Cluster, Node)
     settle_seconds = 0.1
 
+    def __init__(self) -> None:
+        self._since = 0.0
+        """When this leader first saw a switch. Without a leader, no node can confirm a stage."""
+
     def keys(self, state: State) -> Iterable[str]:
         """That key."""
         return (self.name,) * traffic_of(state.cluster()).is_switching
@@ -28,5 +32,9 @@ class TrafficLoop:
         """Begins the next stage."""
         from manager.cluster.traffic.switch import advance  # noqa: PLC0415 - rarely needed
 
-        cluster = state.cluster()
-        return advance(state, cluster, now) if cluster and self.keys(state) else Decision()
+        cluster, self._since = state.cluster(), self._since or now
+        return (
+            advance(state, cluster, self._since, now)
+            if cluster and self.keys(state)
+            else Decision()
+        )

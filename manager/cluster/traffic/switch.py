@@ -76,34 +76,48 @@ def _failure(traffic: Traffic, reasons: list[str]) -> str:
 
 
 def awaited(state: State, cluster: Cluster) -> Iterator[str]:
-    """Yields what the present stage waits for. A node that is down may still send, so encryption waits for it."""
+    """Yields what the present stage waits for."""
     traffic = cluster.traffic
-    transport = Transport.WIREGUARD if traffic.encrypts else Transport.VXLAN
-    nodes = {node.id: node for node in _by_name(state) if traffic.encrypts or not is_down(node)}
-    for node in nodes.values():
-        report, name = node.description.overlay, shown_name(node)
-        paths = (path.partition("/") for path in report.untested if _can_be_taken_back(traffic))
+    for node in _participants(state, traffic).values():
         if why := why_cannot_encrypt(node):
             yield from [why] * traffic.encrypts
-        elif report.stage is not traffic.stage:
+        elif node.description.overlay.stage is not traffic.stage:
             advice = "it is down" if is_down(node) else "see `swarmctl network verify`"
-            yield f"node {name} has not confirmed the change: {advice}"
-        elif peers := {key for kind, _, key in paths if kind == transport and key in nodes}:
+            yield f"node {shown_name(node)} has not confirmed the change: {advice}"
+    if _can_be_taken_back(traffic):
+        yield from _untested(state, cluster)
+
+
+def _participants(state: State, traffic: Traffic) -> dict[str, Node]:
+    """A node that is down may still send, so encryption waits for it."""
+    return {node.id: node for node in _by_name(state) if traffic.encrypts or not is_down(node)}
+
+
+def _untested(state: State, cluster: Cluster) -> Iterator[str]:
+    nodes, encrypts = _participants(state, cluster.traffic), cluster.traffic.encrypts
+    transport = Transport.WIREGUARD if encrypts else Transport.VXLAN
+    for node in nodes.values():
+        paths = (path.partition("/") for path in node.description.overlay.untested)
+        if peers := {key for kind, _, key in paths if kind == transport and key in nodes}:
             names = and_more(sorted(shown_name(nodes[key]) for key in peers))
-            ports = ports_text(cluster, encrypted=traffic.encrypts)
-            yield f"node {name} does not reach {names}: open {ports} between the nodes"
+            ports = ports_text(cluster, encrypted=encrypts)
+            yield f"node {shown_name(node)} does not reach {names}: open {ports} between the nodes"
 
 
-def deadline(state: State, traffic: Traffic) -> float:
-    """When the present stage stops waiting."""
-    return traffic.changed_at + STAGE_SECONDS + NODE_SECONDS * len(state.nodes)
+def deadline(state: State, traffic: Traffic, since: float) -> float:
+    """When a leader or a client that has watched ``since`` then stops waiting for the present stage."""
+    return max(traffic.changed_at, since) + STAGE_SECONDS + NODE_SECONDS * len(state.nodes)
 
 
-def advance(state: State, cluster: Cluster, now: float) -> Decision:
+def advance(state: State, cluster: Cluster, since: float, now: float) -> Decision:
     """The next step of a switch. Once it cannot be taken back, no node can keep it from ending."""
     traffic, reasons = cluster.traffic, list(awaited(state, cluster))
-    if reasons and now < deadline(state, traffic):
-        return Decision(look_again_at=deadline(state, traffic))
+    if reasons and now < (until := deadline(state, traffic, since)):
+        return Decision(look_again_at=until)
+    if (
+        not traffic.encrypts
+    ):  # A node whose WireGuard fails confirms nothing, and needs the way back most.
+        reasons = list(_untested(state, cluster))
     if reasons and _can_be_taken_back(traffic):
         after = replace(traffic, encrypts=not traffic.encrypts, error=_failure(traffic, reasons))
     else:

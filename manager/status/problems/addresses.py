@@ -7,7 +7,14 @@ from typing import Final
 from common.model.cluster import Cluster, traffic_of
 from common.model.node import Node, NodeState, Role, is_down, node_name
 from common.model.task import may_run
-from manager.cluster.connectivity import broken_paths, is_encrypted, isolation, overlays, ports_text
+from manager.cluster.connectivity import (
+    NAT_REMEDY,
+    broken_paths,
+    is_encrypted,
+    isolation,
+    overlays,
+    ports_text,
+)
 from manager.cluster.reasons import swarmctl
 from manager.cluster.traffic.nat import valid_address
 from manager.status.problems.nodes import Managers
@@ -99,7 +106,10 @@ class AddressCheck:
     def _lost_address(self, node: Node) -> Iterator[Problem]:
         addresses = node.description.addresses
         # No node connects to the advertised address of such a worker.
-        is_unused = node.is_outgoing_only and addresses.lost != node.description.data_path_address
+        is_roaming = node.spec.role is Role.WORKER and traffic_of(self._cluster).encrypts
+        is_unused = (
+            node.is_outgoing_only or is_roaming
+        ) and addresses.lost != node.description.data_path_address
         if (lost := valid_address(addresses.lost)) and not is_unused:
             is_data_path = lost == node.description.data_path_address != addresses.advertised
             is_listener = not is_data_path and lost != addresses.advertised
@@ -150,7 +160,7 @@ class AddressCheck:
     def _nat_advice(self, address: str = "ADDRESS") -> str:
         if not traffic_of(self._cluster).encrypts:
             return (
-                "a node behind NAT needs `swarmctl swarm update --encrypt-traffic`; if its ports are forwarded, "
+                f"{NAT_REMEDY}; if its ports are forwarded, "
                 f"run `{SET_ADDRESS} --advertise-addr {address}` on it"
             )
         ports = ports_text(self._cluster, encrypted=True)

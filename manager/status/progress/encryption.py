@@ -41,7 +41,7 @@ def encryption_status(state: State, query: Query, now: float) -> Status:
             state=outcome, reason=traffic.error or "another command has taken the change back"
         )
     awaited = "; ".join(islice(switch.awaited(state, cluster), switch.REASONS_MAX))
-    deadline = switch.deadline(state, traffic)
+    deadline = switch.deadline(state, traffic, query.since)
     if traffic.is_switching or (awaited and now < deadline):
         row = Row("encryption", _STEPS[query.id][traffic.stage])
         return status._replace(rows=(row,), look_again_at=deadline if now < deadline else None)

@@ -10,7 +10,7 @@ from common.model.host import DataPathFault, HostReport
 from common.model.node import Availability, NodeSpec, NodeState, OverlayReport
 from common.model.task import NetworkAttachment, NetworkAttachmentConfig, keeps_running
 from common.protocol.network_records import ROUTER_KEY, ROUTERS, EndpointRecord
-from manager.cluster.connectivity import unable_nodes
+from manager.cluster.connectivity import unable_nodes, why_cannot_serve
 from manager.dispatcher.assignments.network_records import RecordTable
 from manager.routes.dns.record_routers import routers_of
 from manager.services.one_off.placement import node_with_volumes
@@ -205,3 +205,8 @@ async def test_a_command_creates_the_first_volume_on_a_healthy_node(faulty, expe
         container = ContainerSpec(image="ok:1", mounts=(mount_of("data"),))
         db = service(0, spec=replace(template(networks=ON_NET), container_spec=container))
         assert node_with_volumes(made.state, db, task(of=db)) == expected
+
+
+def test_no_port_is_advised_for_a_worker_behind_a_home_router():
+    nodes = {node.id: replace(node, is_outgoing_only=node.id == "b") for node in CUT_OFF}
+    assert "--encrypt-traffic" in why_cannot_serve(nodes, nodes["b"], network()).text(None)

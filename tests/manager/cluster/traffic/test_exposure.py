@@ -1,6 +1,7 @@
 """Who is warned of clear text, and who may join a swarm that encrypts."""
 
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -67,4 +68,12 @@ async def test_only_a_swarm_that_encrypts_refuses_a_manager_behind_nat(advertise
     [warning] = await inbound.check_promotion(encrypting(Traffic(), node), "a", SystemClock())
     assert "accepts no connection" in warning
     with pytest.raises(InvalidInputError, match="cannot be a manager"):
+        await inbound.check_promotion(encrypting(Traffic(encrypts=True), node), "a", SystemClock())
+
+
+async def test_a_firewall_refuses_a_promotion_before_it_is_stored(monkeypatch):
+    monkeypatch.setattr(inbound, "_answers", AsyncMock(return_value=False))
+    node = described(probing("a")[0], addresses=NodeAddresses(advertised=PRIVATE))
+    assert not await inbound.check_promotion(encrypting(Traffic(), node), "a", SystemClock())
+    with pytest.raises(InvalidInputError, match="open its TCP port 2377"):
         await inbound.check_promotion(encrypting(Traffic(encrypts=True), node), "a", SystemClock())

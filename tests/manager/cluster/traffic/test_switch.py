@@ -28,6 +28,7 @@ class Swarm:
             for node in probing("mab")
         }
         self.now, self.stages, self.untested = 100.0, [], {}
+        self.loop = TrafficLoop()
         self.report("mab")
 
     @property
@@ -43,7 +44,7 @@ class Swarm:
             self.nodes[name] = described(self.nodes[name], overlay=report)
 
     def step(self):
-        for change in TrafficLoop().reconcile(self.state, "traffic", self.now, None).changes:
+        for change in self.loop.reconcile(self.state, "traffic", self.now, None).changes:
             self.traffic = change.object.traffic
             self.stages.append(self.traffic.stage)
 
@@ -134,3 +135,19 @@ def test_the_encryption_can_be_turned_off_while_a_node_is_down():
 def test_the_swarm_is_shown_as_encrypted_only_after_the_switch(stage):
     shown = render_cluster_info(encrypting(Traffic(encrypts=True, stage=stage)).cluster())
     assert ("SwarmdEncryptTraffic" in shown) == (stage is ENCRYPTED)
+
+
+def test_a_node_that_confirms_nothing_does_not_block_the_way_back():
+    swarm = Swarm(encrypts=True)
+    swarm.request(encrypts=False)
+    swarm.run("ma")
+    assert swarm.stages == [SENDING, ACCEPTING, TESTING, PLAIN]
+
+
+def test_time_without_a_leader_does_not_count():
+    swarm = Swarm(encrypts=False)
+    swarm.request(encrypts=True)
+    swarm.step()
+    swarm.loop, swarm.now = TrafficLoop(), swarm.now + 600
+    swarm.run()
+    assert swarm.stages == [TESTING, ACCEPTING, SENDING, ENCRYPTED]
