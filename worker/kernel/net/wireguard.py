@@ -8,6 +8,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from typing_extensions import override
+
 from worker.kernel.net import links
 from worker.kernel.net.netlink_socket import (
     NLM_F_CREATE,
@@ -42,6 +44,7 @@ class Endpoint(NamedTuple):
     address: str
     port: int
 
+    @override
     def __str__(self) -> str:
         host = f"[{self.address}]" if ":" in self.address else self.address
         return f"{host}:{self.port}"
