@@ -20,7 +20,12 @@ from common.protocol.upgrade import StreamTarget, UpgradeRefusedError
 from common.system.clock import Clock
 from manager.cluster.connectivity import shown_name
 from manager.cluster.forwarding.session_relay import DialManager
-from manager.cluster.traffic.nat import is_behind_nat, may_be_outgoing_only, valid_address
+from manager.cluster.traffic.nat import (
+    is_behind_nat,
+    is_remote,
+    may_be_outgoing_only,
+    valid_address,
+)
 from manager.store.changes import Update
 from manager.store.state import State
 from manager.store.store import Store
@@ -71,7 +76,9 @@ async def _mark(store: Store, node_id: str, *, is_outgoing_only: bool) -> None:
 async def accepts_connections(dial: DialManager, slots: asyncio.Semaphore, node: Node) -> bool:
     """Whether its peer listener or its router answers. An open port is no proof: it may be the NAT router's own."""
     own, public = node.description, node.status.addr
-    hosts = filter(None, {public, valid_address(own.data_path_address)} if own.image_port else ())
+    hosts = filter(
+        is_remote, {public, valid_address(own.data_path_address)} if own.image_port else ()
+    )
     async with slots:
         tests = [is_node_at(dial, node.id, f"[{host}]:{own.image_port}") for host in hosts]
         if own.router.is_serving:
@@ -110,8 +117,8 @@ async def _is_router_at(host: str, port: int, tls: ssl.SSLContext | None) -> boo
         return False
 
 
-async def check_promotion(state: State, node_id: str, clock: Clock) -> None:
-    """Refuses a worker behind NAT that does not answer at its advertised address.
+async def check_promotion(state: State, node_id: str, clock: Clock) -> list[str]:
+    """Refuses a worker that does not answer at its advertised address. A plain swarm only warns, and only of NAT.
 
     A worker does not listen at the managers' port, so a reset counts as an answer. Its join of the Raft group is
     tested again, with its certificate.
@@ -119,12 +126,22 @@ async def check_promotion(state: State, node_id: str, clock: Clock) -> None:
     # Only the first session shows from which address a node connects.
     while _is_registering(node := state.find_node(node_id), clock.now()):
         await clock.sleep(_POLL_SECONDS)
-    if not is_behind_nat(node) or (is_down(node) and not node.is_outgoing_only):
-        return
     host = valid_address(node.description.addresses.advertised)
-    ports = filter(None, (DEFAULT_SWARM_PORT, node.description.image_port) if host else ())
-    if not any(await gather_all(_answers(host, port) for port in ports)):
+    encrypts = traffic_of(state.cluster()).encrypts
+    is_in_doubt = is_behind_nat(node) or (encrypts and is_remote(host))
+    if not is_in_doubt or (is_down(node) and not node.is_outgoing_only):
+        return []
+    # At the private address of an outgoing-only node, some other host might answer.
+    may_answer = is_remote(host) and not (node.is_outgoing_only and may_be_outgoing_only(node))
+    if may_answer and await _answers(host):
+        return []
+    if encrypts:
         raise unreachable_manager(node, host)
+    warning = (
+        f"node {shown_name(node)} accepts no connection at {host}, so other nodes cannot reach it "
+        "if it becomes the leader: demote it, or forward its ports"
+    )
+    return [warning]
 
 
 def _is_registering(node: Node, now: float) -> bool:
@@ -132,12 +149,12 @@ def _is_registering(node: Node, now: float) -> bool:
     return is_new and node.status.state is NodeState.UNKNOWN
 
 
-async def _answers(host: str, port: int) -> bool:
+async def _answers(host: str) -> bool:
     try:
         async with asyncio.timeout(CONNECT_SECONDS_MAX):
-            _, writer = await asyncio.open_connection(host, port)
-    except (OSError, OverflowError) as error:
-        return isinstance(error, ConnectionRefusedError) and port == DEFAULT_SWARM_PORT
+            _, writer = await asyncio.open_connection(host, DEFAULT_SWARM_PORT)
+    except OSError as error:
+        return isinstance(error, ConnectionRefusedError)
     writer.close()
     return True
 

@@ -9,6 +9,7 @@ from common.errors import ConflictError
 from common.features import SUPPORTED
 from common.model.node import NodeState, OverlayReport
 from common.model.traffic import Traffic, TrafficStage
+from manager.api.render.cluster import render_cluster_info
 from manager.cluster.traffic import switch
 from manager.cluster.traffic.loop import TrafficLoop
 from manager.status.problems.clear_text import clear_text_problems
@@ -27,6 +28,7 @@ class Swarm:
             for node in probing("mab")
         }
         self.now, self.stages, self.untested = 100.0, [], {}
+        self.loop = TrafficLoop()
         self.report("mab")
 
     @property
@@ -42,7 +44,7 @@ class Swarm:
             self.nodes[name] = described(self.nodes[name], overlay=report)
 
     def step(self):
-        for change in TrafficLoop().reconcile(self.state, "traffic", self.now, None).changes:
+        for change in self.loop.reconcile(self.state, "traffic", self.now, None).changes:
             self.traffic = change.object.traffic
             self.stages.append(self.traffic.stage)
 
@@ -127,3 +129,25 @@ def test_the_encryption_can_be_turned_off_while_a_node_is_down():
     swarm.request(encrypts=False)
     swarm.run("ma", steps=4)
     assert swarm.outcome("off") == "succeeded: "
+
+
+@pytest.mark.parametrize("stage", TrafficStage)
+def test_the_swarm_is_shown_as_encrypted_only_after_the_switch(stage):
+    shown = render_cluster_info(encrypting(Traffic(encrypts=True, stage=stage)).cluster())
+    assert ("SwarmdEncryptTraffic" in shown) == (stage is ENCRYPTED)
+
+
+def test_a_node_that_confirms_nothing_does_not_block_the_way_back():
+    swarm = Swarm(encrypts=True)
+    swarm.request(encrypts=False)
+    swarm.run("ma")
+    assert swarm.stages == [SENDING, ACCEPTING, TESTING, PLAIN]
+
+
+def test_time_without_a_leader_does_not_count():
+    swarm = Swarm(encrypts=False)
+    swarm.request(encrypts=True)
+    swarm.step()
+    swarm.loop, swarm.now = TrafficLoop(), swarm.now + 600
+    swarm.run()
+    assert swarm.stages == [TESTING, ACCEPTING, SENDING, ENCRYPTED]
