@@ -11,7 +11,7 @@ from itertools import islice
 
 from common.model.traffic import TrafficStage
 from common.network.data_path import Transport, mesh_address, stand_in_text
-from common.network.forced_encryption import without_forced_encryption
+from common.protocol.forced_encryption import without_forced_encryption
 from common.protocol.network_records import EndpointRecord, NetworkRecord, NodeRecord, Record
 
 ASKED_TASKS_MAX = 2

@@ -32,7 +32,7 @@ from common.model.task import (
 from common.model.traffic import TrafficStage
 from common.network.addresses import ip_address
 from common.network.data_path import Transport
-from common.network.forced_encryption import with_forced_encryption
+from common.protocol.forced_encryption import with_forced_encryption
 from common.protocol.network_records import (
     ROUTER_KEY,
     ROUTERS,
