@@ -83,7 +83,7 @@ RULES: Final = (
         IfDamaged.DISCARDED,
         """
         engine-id  swarm/addresses  swarm/raft/features  images/service-use  network/*.json
-        agent/volumes.frozen  swarm/certificates/swarm-node.key.next  volumes/.standbys/**
+        agent/volumes.frozen  swarm/certificates/swarm-node.key.next  volumes/.standbys/**  agent/assignments.encrypted
         """,
     ),
     *_rules(

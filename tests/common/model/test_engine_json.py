@@ -26,6 +26,7 @@ from common.model.node import (
 from common.model.policies import UpdateConfig
 from common.model.service import Global, Replicated, Rollout, Service, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus, with_registry_auth
+from common.model.traffic import Traffic
 from tests.support.any_model import EARLIEST, LATEST, any_of
 
 KINDS: dict[str, Any] = {
@@ -60,6 +61,7 @@ def without_kept_back(value: Any) -> Any:
                 rolled_back_at=0.0,
                 api=ApiSettings(),
                 api_listeners={},
+                traffic=Traffic(),
             )
         case Node():
             description = replace(
@@ -98,6 +100,9 @@ def without_kept_back(value: Any) -> Any:
                 losses=(),
                 ended_drains=(),
                 check_results={},
+                is_outgoing_only=False,
+                site=0,
+                is_anchor=False,
             )
         case Task():
             ports = value.status.port_status and replace(value.status.port_status, at_addresses=())

@@ -256,7 +256,7 @@ async def test_a_machine_joins_by_its_token_alone(host: Host, store: Store, tmp_
     )
     given = json.loads(answer)
     assert status == 200
-    assert set(given) == {"NodeID", "ClusterID", "Role", "Certificate"}
+    assert set(given) == {"NodeID", "ClusterID", "Role", "Certificate", "Warnings"}
     assert list(store.state.nodes) == [given["NodeID"]]
 
     files = NodeFiles(tmp_path / "joined")
