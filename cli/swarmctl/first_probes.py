@@ -41,4 +41,6 @@ def _silence(*, is_encrypted: bool) -> str:
     return (
         f"this node cannot reach other nodes on {networks}: open {ports} between the nodes; "
         "if its address is wrong, run `swarmctl swarm set-address --advertise-addr ADDRESS`"
+    ) + (
+        "" if is_encrypted else "; behind a home router, the swarm needs --encrypt-traffic instead"
     )

@@ -96,12 +96,18 @@ def _participants(state: State, traffic: Traffic) -> dict[str, Node]:
 def _untested(state: State, cluster: Cluster) -> Iterator[str]:
     nodes, encrypts = _participants(state, cluster.traffic), cluster.traffic.encrypts
     transport = Transport.WIREGUARD if encrypts else Transport.VXLAN
+    found: list[tuple[Node, set[str]]] = []
     for node in nodes.values():
         paths = (path.partition("/") for path in node.description.overlay.untested)
         if peers := {key for kind, _, key in paths if kind == transport and key in nodes}:
-            names = and_more(sorted(shown_name(nodes[key]) for key in peers))
-            ports = ports_text(cluster, encrypted=encrypts)
-            yield f"node {shown_name(node)} does not reach {names}: open {ports} between the nodes"
+            found.append((node, peers))
+    ports = ports_text(cluster, encrypted=encrypts)
+    # The node that reaches the fewest is the likeliest cause. Each path is named once.
+    named: set[str] = set()
+    for node, peers in sorted(found, key=lambda item: -len(item[1])):
+        if names := sorted(shown_name(nodes[key]) for key in peers - named):
+            named.add(node.id)
+            yield f"node {shown_name(node)} does not reach {and_more(names)}: open {ports} between the nodes"
 
 
 def deadline(state: State, traffic: Traffic, since: float) -> float:

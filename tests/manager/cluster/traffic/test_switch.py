@@ -151,3 +151,14 @@ def test_time_without_a_leader_does_not_count():
     swarm.loop, swarm.now = TrafficLoop(), swarm.now + 600
     swarm.run()
     assert swarm.stages == [TESTING, ACCEPTING, SENDING, ENCRYPTED]
+
+
+def test_the_error_names_the_node_that_is_cut_off():
+    swarm = Swarm(encrypts=False)
+    swarm.untested = dict.fromkeys("am", ("wireguard/b",)) | {"b": ("wireguard/a", "wireguard/m")}
+    swarm.request(encrypts=True)
+    swarm.run()
+    assert swarm.traffic.error == (
+        "cannot encrypt all traffic: node b does not reach a and m: "
+        "open UDP ports 51840 and 51841 between the nodes"
+    )
