@@ -530,6 +530,8 @@ def _of_network(network: Network | None, state: State) -> Iterator[Record]:
 def _with_moved_data(item: Changed, state: State) -> Iterable[Service]:
     """The services whose data may now be in other sites, or be used by other services."""
     old, new = item.old, item.new
+    if _placement(old) == _placement(new):
+        return ()
     tasks: Iterable[Task] = ()
     match new or old:
         case Service():
@@ -542,6 +544,19 @@ def _with_moved_data(item: Changed, state: State) -> Iterable[Service]:
             pass
     services = filter(None, map(state.services.get, {task.service_id for task in tasks}))
     return (service for service in services if mounts_volumes(service.spec.task_template))
+
+
+def _placement(item: StoredObject | None) -> object:
+    """All of it that data sites depend on. Each change has a whole stack recomputed, and most are only of a status."""
+    match item:
+        case Service():
+            return item.spec
+        case Task():
+            return item.node_id, may_run(item), item.desired_state
+        case Node():
+            return item.site, is_down_or_removed(item)
+        case _:
+            return None
 
 
 def _has_networks(service: Service) -> bool:
