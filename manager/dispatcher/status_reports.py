@@ -104,8 +104,9 @@ def registration(node_id: str, description: NodeDescription, address: str) -> St
         if (status, described) == (node.status, node.description):
             return None
         after = changed(node, status=status, description=described, has_abandoned_volumes=False)
-        is_new = node.description.tls_info is None and is_enabled(seen.cluster(), MESH)
-        if is_new and may_be_outgoing_only(after):  # it stays out of DNS until a test succeeds
+        # A new node stays out of DNS until a test succeeds.
+        is_untested = node.description.tls_info is None and may_be_outgoing_only(after)
+        if is_untested and is_enabled(seen.cluster(), MESH):
             after = changed(after, is_outgoing_only=True)
         return Update(object=after)
 

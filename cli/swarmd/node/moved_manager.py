@@ -16,6 +16,7 @@ from common.model.node import Node, NodeState, Role, share_address
 from common.pki.files import Tls
 from common.system.clock import Clock
 from manager.api.cluster_api import JOIN
+from manager.cluster.traffic.nat import is_remote
 from manager.node import Manager
 from manager.raft.membership import Peer
 from worker.dataplane.tunnel_sockets import TunnelSockets
@@ -122,4 +123,5 @@ async def ask_peer_for_managers(tunnel: TunnelSockets, tls: Tls, rng: random.Ran
     except SwarmdError as error:
         log.debug("cannot ask a node for the managers", extra={"node": node_id, "reason": error})
         return []
-    return re.findall(r"[][0-9a-f.:]{2,47}:[0-9]{1,5}", answer[:1024].decode(errors="replace"))
+    found = re.findall(r"[][0-9a-f.:]{2,47}:[0-9]{1,5}", answer[:1024].decode(errors="replace"))
+    return [address for address in found if is_remote(address.rpartition(":")[0].strip("[]"))]

@@ -174,9 +174,8 @@ class Paths:
             if (count + node.number) % IDLE_ROUNDS == 0
             or (not ping.is_down and (ping.misses or ping.replies < self._replies_needed))
         )
-        if (
-            current.misses
-        ):  # The current path gets a second ping, so that mere loss changes nothing.
+        # The current path gets a second ping, so that mere loss changes nothing.
+        if current.misses:
             due += (direct, *self._relayed.values())
         for ping in due:
             ping.is_pending = True
