@@ -21,7 +21,12 @@ def backup(trial: Trial) -> None:
     repository = trial.swarm.directory / "backups"
     repository.mkdir()
     admin.ctl("backup", "configure", "--repository", repository, "--password-secret", "backup-key")
-    trial.backed_up = {one: one.ledger.acknowledged() for one in trial.applications}
+    trial.backed_up = {
+        application: [
+            write for write in application.ledger.acknowledged() if write.name not in judge.given_up
+        ]
+        for application, judge in trial.judges.items()
+    }
     admin.ctl("backup", "now")
     trial.measure("backup", began)
 

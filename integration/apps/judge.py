@@ -33,10 +33,12 @@ class Judge:
         self._application = application
         self._reported: set[str] = set()
         self._checked_at = 0.0
+        self.given_up: set[str] = set()
 
     def excuse(self, given_up: Iterable[str]) -> None:
         """A rewind has removed these writes on purpose."""
-        self._reported.update(given_up)
+        self.given_up.update(given_up)
+        self._reported |= self.given_up
 
     def check(self, cut: PowerCut | None = None, *, everything: bool = False) -> Verdict:
         """Only a power cut may lose writes, and only the last ones before it."""
