@@ -27,7 +27,6 @@ from common.protocol.messages import (
     NetworkAttached,
 )
 from common.system.clock import Clock
-from worker.agent.container_config import joins_of
 from worker.agent.dataplane_sync import DataplaneSync
 from worker.agent.reporter import Reporter
 from worker.containers.record import Container
@@ -107,6 +106,8 @@ class NetworkAttachments:
         except asyncio.CancelledError:
             self.detach(task_id)
             raise
+        from worker.agent.container_config import joins_of  # noqa: PLC0415 - only with containers
+
         task = self._tasks.get(task_id)
         joins = joins_of(task, dataplane_sync.network_name) if task is not None else ()
         if not joins:

@@ -25,7 +25,6 @@ from common.services.service_labels import PullPolicy, drain_seconds, pull_polic
 from common.services.task_image import follows_tag, task_image
 from common.services.template import facts_of
 from common.system.clock import Clock
-from worker.agent.container_config import container_of, with_host_ports, with_slot_volumes
 from worker.agent.dataplane_sync import DataplaneSync
 from worker.agent.exclusion import Conflict, Exclusion
 from worker.agent.interfaces import Connections, Containers, Images
@@ -607,16 +606,20 @@ class TaskRunner:
     async def _create(self) -> None:
         if self.task is None:
             return
+        from worker.agent import container_config  # noqa: PLC0415 - only with tasks
+
         deps = self._deps
         check_client_addresses(self.task)
         await self._wait_for_networks()
         names = deps.dataplane_sync.network_name
-        config = container_of(self.task, deps.node_id, deps.describe(), names)
+        config = container_config.container_of(self.task, deps.node_id, deps.describe(), names)
         if self._pinned:
             config = replace(config, spec=replace(config.spec, image=self._pinned))
-        config = with_slot_volumes(config, self.task, deps.containers.all, deps.created_at)
+        config = container_config.with_slot_volumes(
+            config, self.task, deps.containers.all, deps.created_at
+        )
         await self._reserve_ports()
-        config = with_host_ports(config, self._ports)
+        config = container_config.with_host_ports(config, self._ports)
         if (mode := self.task.clone_mode) is not None:
             from worker.agent.clone_tasks import confined  # noqa: PLC0415 - only with clones
 

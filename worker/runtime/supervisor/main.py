@@ -15,6 +15,7 @@ from _signal import SIG_IGN, getsignal  # type: ignore[import-not-found]  # noqa
 from _socket import socket as unix_socket  # noqa: E402
 
 from worker.kernel import syscalls  # noqa: E402
+from worker.kernel.cgroup import v1, v2  # noqa: E402, F401 - it outlives its release, so it loads nothing later
 from worker.kernel.cgroup.detect import open_cgroups  # noqa: E402
 from worker.runtime import wire  # noqa: E402
 from worker.runtime.init.child import IGNORED_BY_SUPERVISOR  # noqa: E402
