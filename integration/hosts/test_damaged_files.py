@@ -48,6 +48,7 @@ REPORTS = {
 OPTIONAL = {"images/layers/*/summary", "volumes/*/record", "agent/volumes", "wireguard-keys"}
 """Their absence is no damage: an earlier release, a user or a new node leaves a data root without them."""
 ABSENT = {
+    "agent/assignments.encrypted",
     "swarm/snapshots/**", "swarm/certificates/swarm-node.key.next", "agent/volumes.frozen", "volumes/*/record.kept",
     "agent/last-answer", "agent/pairs",
     "images/partial/*", "images/unflushed/**", "build/mounts/*/unflushed", "build/containers/**",
