@@ -14,6 +14,7 @@ from pathlib import Path
 
 from common.system.descriptors import closing_fd
 from common.system.pidfd import pidfd_open, pidfd_send_signal
+from common.system.process_stat import process_stat
 
 DETACHED_PROGRAMS = (
     "supervisor/main.py",
@@ -75,11 +76,8 @@ def daemons() -> Mapping[str, int]:
 
 def is_stopped(pid: int) -> bool:
     """Whether a process is stopped (SIGSTOP)."""
-    try:
-        text = (_PROC / str(pid) / "stat").read_text()
-    except OSError:
-        return False
-    return text.rpartition(")")[2].split()[0] == "T"
+    stat = process_stat(pid)
+    return stat is not None and stat.state == "T"
 
 
 def is_in_namespace(pid: int, namespace: os.stat_result) -> bool:
@@ -96,11 +94,7 @@ def own_ancestors() -> frozenset[int]:
     pid = os.getpid()
     while pid > 0 and pid not in found:
         found.add(pid)
-        try:
-            text = (_PROC / str(pid) / "stat").read_text()
-        except OSError:
-            break
-        pid = int(text.rpartition(")")[2].split()[1])
+        pid = stat.parent if (stat := process_stat(pid)) else 0
     return frozenset(found)
 
 

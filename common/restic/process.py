@@ -22,6 +22,7 @@ from common.aio.isolated_task import run_whole
 from common.restic.errors import VOLUME_PATH, Failure, classify
 from common.system.memfd import memory_file
 from common.system.pidfd import pidfd_open
+from common.system.process_stat import process_stat
 
 INTERRUPT_SECONDS: Final = 5.0
 """The time that an interrupted restic gets to remove its lock."""
@@ -344,10 +345,9 @@ def _count_open(pid: int, target: str) -> int:
 
 def _usage(pid: int) -> tuple[int, int, int]:
     """The bytes read, the bytes written and the CPU ticks of a process, as far as the kernel reports them."""
-    read = written = ticks = 0
+    read = written = 0
+    ticks = stat.cpu_ticks if (stat := process_stat(pid)) else 0
     with suppress(OSError):
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        ticks = int(fields[11]) + int(fields[12])
         counters = Path(f"/proc/{pid}/io").read_text().split()
         read, written = int(counters[1]), int(counters[3])
     return read, written, ticks

@@ -8,13 +8,13 @@ import signal
 import socket
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
-from pathlib import Path
 from subprocess import Popen
 from threading import Thread
 from typing import Final
 
 from common.aio.readable import until_readable
 from common.system.pidfd import pidfd_send_signal
+from common.system.process_stat import process_stat
 from worker.volumes.transfer.fork_server import SCRATCH
 
 FORK_SECONDS_MAX: Final = 10.0
@@ -89,13 +89,6 @@ async def _answers(errors: socket.socket, pid: int) -> bool:
         with suppress(TimeoutError):
             await asyncio.wait_for(until_readable(errors), FORK_SECONDS_MAX)
             return True
-        if not _is_runnable(pid):
+        if not (stat := process_stat(pid)) or stat.state != "R":
             break
     return False
-
-
-def _is_runnable(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2].startswith(b"R")
-    except (FileNotFoundError, ProcessLookupError):
-        return False

@@ -176,15 +176,16 @@ async def test_a_server_that_is_busy_starting_is_kept(tmp_path, monkeypatch):
     spinning = tmp_path / "spinning"
     spin = f"import os\nos.mkdir({str(spinning)!r})\nwhile not os.path.exists({str(seen)!r}): pass"
     program.write_text(spin + program.read_text())
-    is_runnable = fork_client._is_runnable
+    process_stat = fork_client.process_stat
 
     def observed(pid):
-        if spinning.exists() and is_runnable(pid):
+        stat = process_stat(pid)
+        if spinning.exists() and stat.state == "R":
             seen.touch()
-        return True  # its imports may also wait for the disk
+        return stat._replace(state="R")  # its imports may also wait for the disk
 
     monkeypatch.setattr(fork_client, "FORK_SECONDS_MAX", 0.1)
     monkeypatch.setattr(fork_client, "BUSY_PERIODS_MAX", 300)
-    monkeypatch.setattr(fork_client, "_is_runnable", observed)
+    monkeypatch.setattr(fork_client, "process_stat", observed)
     async with started(program) as (_, _, parent):
         assert parent == server_of(program)[2].pid
