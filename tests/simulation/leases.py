@@ -220,6 +220,7 @@ class Worker:
             containers=self.containers,
             images=FakeImages(),
             ports=FakePorts([]),
+            identify=lambda: NodeDescription(hostname=name),
             describe=lambda: NodeDescription(
                 hostname=name, features=(PROTECTION,), is_exiting=self._is_exiting
             ),

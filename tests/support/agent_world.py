@@ -88,6 +88,7 @@ class World:
             containers=self.containers,
             images=self.images,
             ports=self.ports,
+            identify=lambda: NodeDescription(hostname="host1"),
             describe=lambda: NodeDescription(hostname="host1"),
             description_changed=Doorbell(self.clock),
             state_path=directory / "assignments",

@@ -79,7 +79,7 @@ class AgentDependencies:
     images: Images
     ports: PublishedPorts
     describe: Callable[[], NodeDescription]
-    identify: Callable[[], NodeDescription] | None = None
+    identify: Callable[[], NodeDescription]
     """Cheaper than ``describe``: only what the templates of tasks can name."""
     description_changed: Doorbell
     """Rung when the description must be sent to the managers at once."""
@@ -147,7 +147,7 @@ class Agent:
         self._has_backlog, self._backlog_done = asyncio.Event(), asyncio.Event()
         self._task_deps = TaskDependencies(
             node_id=node_id,
-            describe=deps.identify or deps.describe,
+            describe=deps.identify,
             containers=deps.containers,
             images=deps.images,
             table=self._table,

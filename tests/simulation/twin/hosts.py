@@ -223,6 +223,7 @@ class Daemon(Process):
             containers=host.containers,
             images=images,
             ports=FakePorts([]),
+            identify=lambda: self._described,
             describe=lambda: self._described,
             description_changed=self._changed,
             state_path=host.directory / "agent" / "assignments",

@@ -60,6 +60,7 @@ class World:
             containers=self.containers,
             images=FakeImages(),
             ports=FakePorts([]),
+            identify=lambda: NodeDescription(hostname="host1"),
             describe=lambda: NodeDescription(hostname="host1", engine=Engine(plugins=plugins)),
             description_changed=Doorbell(self.clock),
             state_path=directory / "assignments",
