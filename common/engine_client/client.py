@@ -118,6 +118,8 @@ class _Connection:
         self.sock, self.name, self.stderr = sock, name, stderr
         self.address = ""
         """Which of a ``Dialer``'s addresses it leads to."""
+        self.awaits_login = False
+        """Whether the response also waits for an SSH login."""
 
     def request(
         self,
@@ -463,8 +465,7 @@ class Client:
             raise CannotConnectError(
                 f"Cannot connect to swarmd at {self.host}: {error.strerror or error}. Is swarmd running?"
             ) from error
-        # Over SSH, the first response also waits for the login.
-        login_seconds = self._connect_seconds if self._ssh else 0
+        login_seconds = self._connect_seconds if connection.awaits_login else 0
         connection.sock.settimeout(self._timeout_seconds and self._timeout_seconds + login_seconds)
         return connection
 
@@ -541,7 +542,9 @@ def _ssh_connection(host: str, pool: "SshPool") -> _Connection:
         process = pool.take()
     except ValueError as error:
         raise CannotConnectError(f"invalid host {host!r}: {error}") from None
-    return _Connection(process.sock, stderr=process.stderr, keep=lambda: pool.keep(process))
+    connection = _Connection(process.sock, stderr=process.stderr, keep=lambda: pool.keep(process))
+    connection.awaits_login = not process.has_logged_in
+    return connection
 
 
 def messages(chunks: Iterable[bytes]) -> Iterator[dict[str, Any]]:

@@ -66,7 +66,7 @@ class SshProcess:
         Raises:
             OSError: ssh cannot be run.
         """
-        self._stderr = ""
+        self._stderr, self.has_logged_in = "", False
         if not hasattr(socket, "AF_UNIX"):  # a process on Windows cannot have a socket as its stdin
             raise OSError("ssh:// is not supported on Windows; use a credential file")
         ours, theirs = socket.socketpair()
@@ -123,6 +123,7 @@ class SshPool:
 
     def keep(self, process: SshProcess) -> None:
         """Takes back a connection whose last response is complete."""
+        process.has_logged_in = True
         with self._lock:
             self._idle.append((process, self._stopwatch.read()))
             if len(self._idle) > IDLE_MAX:

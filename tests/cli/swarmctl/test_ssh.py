@@ -7,7 +7,12 @@ from pathlib import Path
 import pytest
 
 from common.engine_client import ssh
-from common.engine_client.client import ApiError, CannotConnectError, Client
+from common.engine_client.client import (
+    CONNECT_TIMEOUT_SECONDS,
+    ApiError,
+    CannotConnectError,
+    Client,
+)
 from common.engine_client.ssh import ssh_command
 from tests.support.unix_api import Answer, UnixApi
 
@@ -154,6 +159,19 @@ def test_a_connection_that_is_unread_closing_or_old_is_not_reused(
     assert (client.get("/x"), logins(programs)) == ({"ok": 1}, 3)
     monkeypatch.setattr(ssh, "IDLE_SECONDS_MAX", 0)
     assert (client.get("/x"), logins(programs)) == ({"ok": 1}, 4)
+
+
+def test_only_a_login_extends_the_timeout(client, monkeypatch):
+    timeouts, keep = [], ssh.SshPool.keep
+
+    def record(pool, process):
+        timeouts.append(process.sock.gettimeout())
+        keep(pool, process)
+
+    monkeypatch.setattr(ssh.SshPool, "keep", record)
+    for _ in range(2):
+        client.with_timeout(60).get("/x")
+    assert timeouts == [60 + CONNECT_TIMEOUT_SECONDS, 60]
 
 
 def test_a_connection_that_has_ended_while_idle_is_replaced(programs):
