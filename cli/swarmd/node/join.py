@@ -37,6 +37,8 @@ JOIN_TIMEOUT = (
 
 ASK_SECONDS_MAX: Final = 5.0
 """Timeout of a request to one manager."""
+CERTIFICATE_SECONDS_MAX: Final = 15.0
+"""Timeout of ``/ca/certificate``, which waits for the disks of a majority."""
 JOIN_RAFT_SECONDS_MAX: Final = 60.0
 """Timeout of ``/raft/join``: the leader sends its snapshot and log to the new member before it answers."""
 RETRY_SECONDS: Final = 0.2
@@ -129,16 +131,17 @@ async def request_identity(
 
     token: JoinToken = parse_token(request.join_token)
 
-    async def get_root(manager: str) -> bytes:
+    async def get_root(manager: str) -> tuple[str, bytes]:
         root = await ask(manager, "/ca/root", unverified_context(), seconds_max=ASK_SECONDS_MAX)
         if not token.is_for(root):
             raise InvalidInputError(
                 "remote CA does not match fingerprint: the join token does not belong to the "
                 f"swarm at {manager}"
             )
-        return root
+        return manager, root
 
-    root = await ask_any(request.remote_addrs, get_root)
+    reached, root = await ask_any(request.remote_addrs, get_root)
+    managers = list(dict.fromkeys((reached, *request.remote_addrs)))
     context = client_context(root)
     key, asked = await asyncio.to_thread(new_request)
     body = {
@@ -154,12 +157,14 @@ async def request_identity(
     }
 
     async def get_certificate(manager: str) -> dict[str, Any]:
-        answer = await ask(manager, "/ca/certificate", context, body, seconds_max=ASK_SECONDS_MAX)
+        answer = await ask(
+            manager, "/ca/certificate", context, body, seconds_max=CERTIFICATE_SECONDS_MAX
+        )
         found: dict[str, Any] = json.loads(answer)
         return found
 
     try:
-        given = await ask_after_election(request.remote_addrs, get_certificate, clock)
+        given = await ask_after_election(managers, get_certificate, clock)
         return IssuedIdentity(
             node_id=str(given["NodeID"]),
             cluster_id=str(given["ClusterID"]),

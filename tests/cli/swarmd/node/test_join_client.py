@@ -8,6 +8,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from cli.swarmd.node import join
 from cli.swarmd.node.join import RETRY_SECONDS_MAX, ask_any, join_raft
 from cli.swarmd.node.manager_client import (
     ANSWER_BYTES_MAX,
@@ -29,10 +30,13 @@ from common.errors import (
     SwarmdError,
     UnavailableError,
 )
+from common.model.node import Availability, NodeDescription
 from common.pki.files import Tls
+from common.pki.tokens import new_token
+from manager.api.interfaces import JoinRequest
 from manager.raft.membership import Peer, RaftStatus
 from tests.support.fake_clock import FakeClock
-from tests.support.pki import contexts, files_of, identity
+from tests.support.pki import contexts, files_of, identity, root_of
 from tests.support.raft_status import status_of
 
 DOWN = UnavailableError("cannot be reached")
@@ -194,3 +198,26 @@ async def test_it_has_not_joined_before_its_addition_is_committed(tmp_path: Path
         await deps.clock.advance(RETRY_SECONDS_MAX)
     assert await asyncio.wait_for(added, 30) == [ME.address]
     assert next(seen, None) is None
+
+
+async def test_a_join_waits_for_a_slow_commit_and_only_once_for_a_dead_manager(monkeypatch):
+    root, asked, commit_seconds = root_of().certificate, [], 10
+
+    async def answer(manager, path, *_, seconds_max):
+        asked.append(manager)
+        if manager == "dead" or (path == "/ca/certificate" and seconds_max < commit_seconds):
+            raise DOWN
+        issued = b'{"NodeID": "n", "ClusterID": "c", "Role": "worker", "Certificate": ""}'
+        return root if path == "/ca/root" else issued
+
+    monkeypatch.setattr(join, "ask", answer)
+    request = JoinRequest(
+        listen_addr="",
+        advertise_addr="",
+        data_path_addr="",
+        remote_addrs=("dead", "slow"),
+        join_token=str(new_token(root)),
+        availability=Availability.ACTIVE,
+    )
+    issued = await join.request_identity(request, "", NodeDescription(), FakeClock())
+    assert (issued.node_id, asked) == ("n", ["dead", "slow", "slow"])
