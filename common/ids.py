@@ -9,6 +9,7 @@ ID_LENGTH = 25
 CONTAINER_ID_LENGTH = 64
 _ALPHABET = "0123456789abcdefghijklmnopqrstuvwxyz"
 _BITS = 128
+_PLACES = tuple(36**power for power in reversed(range(ID_LENGTH)))
 
 
 def id_source(rng: random.Random) -> IdSource:
@@ -18,11 +19,7 @@ def id_source(rng: random.Random) -> IdSource:
 
 def id_from_number(number: int) -> str:
     """The object id with the last digits of a number."""
-    digits = []
-    for _ in range((ID_LENGTH + 1) // 2):
-        number, pair = divmod(number, 36 * 36)
-        digits.append(_ALPHABET[pair // 36] + _ALPHABET[pair % 36])
-    return "".join(reversed(digits))[-ID_LENGTH:]
+    return "".join([_ALPHABET[number // place % 36] for place in _PLACES])
 
 
 def container_id_source(rng: random.Random) -> IdSource:

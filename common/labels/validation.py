@@ -169,6 +169,6 @@ def check_mount_labels(labels: Mapping[str, str]) -> None:
     parse_values(labels, Target.MOUNT)
 
 
-def has_own_labels(labels: Iterable[str]) -> bool:
+def has_own_labels(labels: Mapping[str, str]) -> bool:
     """Whether any is swarmd's. Most services have none, and skip the checks and warnings of those."""
-    return any(name.startswith(PREFIX) for name in labels)
+    return bool(labels) and any(name.startswith(PREFIX) for name in labels)

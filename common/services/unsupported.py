@@ -16,6 +16,9 @@ _QUOTED_MAX: Final = 100
 def unsupported_warnings(spec: TaskSpec) -> list[str]:
     """A warning for each setting that no node supports and each misplaced label, with what to use instead."""
     found = list(dict.fromkeys(_unsupported_fields(spec)))
+    container = spec.container_spec
+    if not found and not (container and (container.labels or container.mounts)):
+        return []
     misplaced = dict.fromkeys(first_warnings(_misplaced_labels(spec), WARNINGS_MAX))
     rejected = [
         f"no node can run a task with {setting} {value[:_QUOTED_MAX]!r}: {advice}"

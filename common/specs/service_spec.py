@@ -53,7 +53,7 @@ def parse_service_spec(raw: Any, stored: ServiceSpec | None = None) -> ServiceSp
     body = body_object(raw)
     _refuse_other_runtimes(body)
     spec = parse(ServiceSpec, _with_go_defaults(body), "ServiceSpec")
-    spec = _with_route_defaults(spec, body)
+    spec = _with_route_defaults(spec, body) if spec.labels else spec
     if spec.task_template.runtime:
         spec = replace(spec, task_template=replace(spec.task_template, runtime=""))
     check_lists(spec, stored)

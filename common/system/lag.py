@@ -11,6 +11,7 @@ from common.system.clock import Clock
 
 NORMAL_SECONDS: Final = 0.1
 """Lag that the ordinary timeouts cover."""
+_NEGLIGIBLE_SECONDS: Final = 0.005
 DECAY_PER_SECOND: Final = 0.04
 DECAY_SHARE_PER_SECOND: Final = 0.1
 """How fast the lag falls while the process is on time: by the larger of the two."""
@@ -39,6 +40,9 @@ class Lag:
 
     def note(self, due: float, now: float) -> None:
         """Records that a callback ran at ``now`` instead of ``due``. A stall counts once, for the first to note it."""
+        if now - due < _NEGLIGIBLE_SECONDS and not self._seconds:  # each Raft turn calls this
+            self._noted_at = now
+            return
         late = max(0.0, now - max(due, self._noted_at))
         on_time = max(0.0, now - late - self._noted_at)
         decay = max(DECAY_PER_SECOND, DECAY_SHARE_PER_SECOND * self._seconds)

@@ -200,6 +200,8 @@ class ClaimLoop:
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
         """The names of a service before and after its change, and those that overlap; all when a feature is enabled."""
         old, new = changed.old, changed.new
+        if old is None and isinstance(new, Service) and not hosts_of(new):
+            return ()
         if isinstance(new, Cluster):
             is_same = isinstance(old, Cluster) and all(
                 is_enabled(old, one) == is_enabled(new, one) for one in (ROUTES, PROTECTION)

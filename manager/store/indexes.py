@@ -5,9 +5,10 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from operator import attrgetter
 from types import MappingProxyType
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from common.labels.table import ROUTE, ROUTE_AUTH
+from common.labels.validation import has_own_labels
 from common.model.backup import BackupPart
 from common.model.config import Config
 from common.model.endpoint import Protocol, PublishMode
@@ -167,6 +168,24 @@ class ObjectsByKeys(Generic[Key, S]):
         if new:
             for key in after:
                 self._groups.setdefault(key, {})[new.id] = new
+
+
+class LabelIndexes:
+    """Indexes that swarmd's own labels decide. Most services have none, and skip them all."""
+
+    def __init__(self) -> None:
+        self._indexes: list[ObjectsByKeys[Any, Service]] = []
+
+    def by_keys(self, keys_of: Callable[[Service], Iterable[Key]]) -> ObjectsByKeys[Key, Service]:
+        """Adds an index. A service without such a label must have no keys."""
+        self._indexes.append(index := ObjectsByKeys(keys_of))
+        return index
+
+    def note(self, old: Service | None, new: Service | None) -> None:
+        """Takes in a created, changed or deleted service."""
+        if (new and has_own_labels(new.spec.labels)) or (old and has_own_labels(old.spec.labels)):
+            for index in self._indexes:
+                index.note(old, new)
 
 
 class Prefixes:

@@ -120,16 +120,17 @@ class SwarmTables(Tables):
         self.services_by_secret = by_keys(Service, indexes.secrets_of)
         self.services_by_config = by_keys(Service, indexes.configs_of)
         self.services_by_network = by_keys(Service, indexes.networks_of)
-        self.services_by_dependency = by_keys(Service, indexes.dependencies_of)
         self.services_by_group = by_key(Service, indexes.group_key)
         self.services_by_volume = by_keys(Service, volume_keys)
         self.services_by_kept_volume = by_keys(Service, kept_volume_keys)
-        self.services_by_host = by_keys(Service, indexes.hosts_of)
-        self.services_by_wildcard = by_keys(
-            Service, lambda one: indexes.wildcards_over(indexes.hosts_of(one))
+        by_labels = index(Service, indexes.LabelIndexes()).by_keys
+        self.services_by_dependency = by_labels(indexes.dependencies_of)
+        self.services_by_host = by_labels(indexes.hosts_of)
+        self.services_by_wildcard = by_labels(
+            lambda one: indexes.wildcards_over(indexes.hosts_of(one))
         )
-        self.services_by_auth = by_keys(Service, indexes.auth_services_of)
-        self.services_by_route = by_keys(Service, indexes.route_names_of)
+        self.services_by_auth = by_labels(indexes.auth_services_of)
+        self.services_by_route = by_labels(indexes.route_names_of)
         self.services_by_measure = by_keys(Service, measures_of)
         self.services_by_sleeping_node = by_keys(Service, sleeping_nodes)
         self.services_by_protection = by_keys(Service, indexes.protecting_stack)

@@ -178,7 +178,7 @@ def affected_nodes(state: State, changed: Changed) -> Iterable[str]:  # noqa: PL
         case ReadCheck() as check:
             return check.node_id, check.subject_node_id
         case Service() | Release():
-            copies = copies_with_changed_needs(state, changed)
+            copies = copies_with_changed_needs(state, changed) if state.copies else ()
             return {copy.node_id for copy in copies} | nodes_of_changed_sleeping_service(changed)
         case Cluster(features=features) if isinstance(old, Cluster) and old.features != features:
             return list(state.nodes)

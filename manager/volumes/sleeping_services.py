@@ -28,7 +28,7 @@ def sleeping_services_on(state: State, node_id: str) -> tuple[SleepingService, .
 
 def nodes_of_changed_sleeping_service(changed: Changed) -> set[str]:
     """Where a service has fallen asleep, or has its containers again. Not the wake itself, which must be fast."""
-    before, after = (_slots(one) for one in (changed.old, changed.new))
+    before, after = _slots(changed.old), _slots(changed.new)
     return set() if before == after else {slot.node_id for slot in (*before, *after)}
 
 

@@ -40,6 +40,8 @@ class StandbyPlacementLoop:
                 return ()
             case Standby() as old, Standby() as new:
                 return old.source_id, new.source_id
+            case _, Service() if not state.copies:
+                return ()
             case _:
                 copies = (one for one in _copies(state, changed) if wants_standby(state, one))
                 sources = (one.source_id for one in _standbys(state, changed))

@@ -352,6 +352,8 @@ class RecordTable:
         if ("service", service_id) in self._keys_of or (service and _has_networks(service)):
             self._renew("service", service_id, _of_service(service, self._state))
         before, now = self._hosts_of.pop(service_id, ()), set(hosts_of(service) if service else ())
+        if not before and not now:
+            return
         routes = self._routes_of.pop(service_id, "")
         if service is not None and now:
             self._hosts_of[service_id] = now
@@ -427,9 +429,9 @@ class RecordTable:
             self._expected[service_id] = serving
 
     def _see_hosts_behind(self, auth_service: str) -> None:
-        guarded = self._state.services_by_auth.of(auth_service)
-        for name in sorted({host for one in guarded for host in hosts_of(one)}):
-            self._see_host(name)
+        if guarded := self._state.services_by_auth.of(auth_service):
+            for name in sorted({host for one in guarded for host in hosts_of(one)}):
+                self._see_host(name)
 
     def _see_routers(self) -> None:
         is_needed = self._hosts_of or self._awaiting
