@@ -7,7 +7,7 @@ from common.errors import ConflictError
 from common.model.service import Service, ServiceSpec
 from common.model.stack import Member, Release, Rewind, RewoundGroup, StackPeriod
 from common.model.task import may_run
-from common.routes.labels import protected_names
+from common.routes.labels import plain_routes, protected_names
 from common.services.jobs import last_run, pending_run
 from common.services.service_volumes import node_volumes_of_service, volumes_of_service
 from common.services.task_image import BUILT_IMAGE
@@ -78,8 +78,20 @@ def preview(
 ) -> tuple[list[str], list[str]]:
     """What a drafted rewind changes, and the data that it does not cover."""
     specs = _specs(state, release)
-    changes = [*_effects(state, period, specs), *_unreachable_tasks(state, release.stack)]
+    changes = [
+        *_effects(state, period, specs),
+        *_removed_routes(state, release.stack, specs),
+        *_unreachable_tasks(state, release.stack),
+    ]
     return changes, _uncovered(state, release.stack, rewind, specs)
+
+
+def _removed_routes(state: State, stack: str, specs: Mapping[str, ServiceSpec]) -> list[str]:
+    before, after = (
+        {route.name for spec in side for route in plain_routes(spec.labels)}
+        for side in ((service.spec for service in services_of(state, stack)), specs.values())
+    )
+    return [f"route {name} is removed" for name in sorted(before - after)]
 
 
 def _unreachable_tasks(state: State, stack: str) -> list[str]:

@@ -89,6 +89,17 @@ def test_a_rename_goes_back_with_the_present_passwords_and_access_settings(relea
     assert site.state.service_named("shop_web").spec.labels["swarmd.route.allow"] == "192.0.2.0/24"
 
 
+def test_the_plan_names_the_routes_that_are_removed(released):
+    site, operator = released()
+    file = compose(2, is_renamed=True)
+    file["services"]["www"]["deploy"]["labels"]["swarmd.route"] += ",new.test:80"
+    assert operator.deploy(file)[0] == 0
+    plan = operator.refusal("stack rewind --before-release 2 shop").splitlines()
+    assert [line for line in plan if line.startswith("  route")] == ["  route new.test is removed"]
+    assert operator.rewind(BEFORE_2)
+    assert [*site.state.services_by_host.keys()] == ["shop.test"]
+
+
 def test_a_point_has_the_changes_of_other_clients(released):
     site, operator = released()
 
