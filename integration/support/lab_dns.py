@@ -5,7 +5,7 @@
     python -m integration.support.lab_dns LAB add|remove NAME TYPE VALUE
     python -m integration.support.lab_dns LAB hold|release # the secondary's zone transfers
 
-``name_servers.py`` lists the zones.
+Knot has example.com and example.net, and PowerDNS has example.org.
 """
 
 import contextlib
@@ -76,4 +76,4 @@ def main(name: str, *words: str) -> None:
 
 
 if __name__ == "__main__":
-    main(*(sys.argv[1:] or sys.exit(__doc__)))
+    main(*(sys.argv[1:] if sys.argv[2:] else sys.exit(__doc__)))

@@ -88,7 +88,7 @@ class DnsChange:
         previous = state.secrets.get(self.old.secret_id)
         if previous is not None and previous.id != self.new.secret_id:
             name = previous.spec.name
-            yield f"services can now use the previous secret {name}: remove it with `swarmctl secret rm {name}`"
+            yield f"secret {name} is no longer restricted to managers: remove it with `swarmctl secret rm {name}`"
 
 
 async def checked_change(
@@ -174,8 +174,8 @@ async def _tried(state: State, new: DnsSettings) -> AccountCheck:
         first = found.errors[found.lost[0]]
         cost = f"; then {_FORGETS}" if _owns_records(state) else ""
         raise InvalidInputError(
-            f"the new DNS settings fail for {named('zone', found.lost)}, which the present ones serve: {first}",
-            hint=f"to give a zone up, first set --dns-provider none{cost}"
+            f"the new DNS settings fail for {named('zone', found.lost)}, which swarmd manages: {first}",
+            hint=f"correct the secret; to stop managing a zone, first set --dns-provider none{cost}"
             if first.cause is Cause.REFUSED
             else "check the options, or try again later",
         )
@@ -185,9 +185,9 @@ async def _tried(state: State, new: DnsSettings) -> AccountCheck:
 def _check_warnings(provider: str, found: AccountCheck) -> Iterator[str]:
     errors = found.errors
     if failed := [zone for zone in errors if errors[zone].cause is not Cause.REFUSED]:
-        yield f"{provider} could not be asked for {named('zone', failed)}: {errors[failed[0]]}"
+        yield f"cannot query {provider} for {named('zone', failed)}: {errors[failed[0]]}"
     elif errors and not found.zones:
-        yield f"{provider} refuses the zones of all routes, so check the token: {next(iter(errors.values()))}"
+        yield f"{provider} denies access to every zone; check the credentials: {next(iter(errors.values()))}"
     if wildcards := [name for name in found.foreign_names if name.startswith(WILDCARD)]:
         yield f"no certificate can be ordered for {and_more(wildcards)}: {provider} gives no access to the zone"
 

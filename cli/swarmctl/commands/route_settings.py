@@ -169,9 +169,9 @@ def _show_dns_check(provider: str, check: Mapping[str, list[str]]) -> None:
     if zones := check["Zones"]:
         echo(f"DNS-01 through {provider} is available in {named('zone', zones)}.")
     if names := [one for one in check["ForeignNames"] if not one.startswith("*.")]:
-        echo(f"HTTP-01 remains for {and_more(names)}.")
+        echo(f"HTTP-01 is still used for {and_more(names)}.")
     if names := check["UncheckedNames"]:
-        echo(f"The credentials could not be tried for {and_more(names)}.")
+        echo(f"The credentials could not be verified for {and_more(names)}.")
 
 
 @command(INSPECT_FORMAT)

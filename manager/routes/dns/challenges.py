@@ -78,6 +78,8 @@ class Challenges:
         if found is None:
             return None, DnsCheck(Zone.FOREIGN, f"no DNS zone contains {name}")
         reason = f"the DNS provider has no zone {found.zone}, or refuses the credentials"
+        if (zone := self._store.state.dns_zones.get(found.zone)) and zone.error:
+            reason += f": {zone.error}"
         return None, DnsCheck(Zone.FOREIGN, reason)
 
     async def lacks_address(self, host: str) -> bool:

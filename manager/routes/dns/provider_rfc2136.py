@@ -22,6 +22,8 @@ from manager.routes.dns.provider_zones import FEW_NAMES, Change, Entry, Zone, zo
 
 SETS_PER_UPDATE: Final = 100
 """A message has at most 64 KiB."""
+_SERVER: Final = "the name server in ddns_server"
+"""Its address is part of the secret."""
 
 
 class DynamicUpdates(Zone):
@@ -92,7 +94,7 @@ class DynamicUpdates(Zone):
         try:
             return socket.create_connection(self._address, REQUEST_SECONDS_MAX)
         except OSError as error:
-            raise unreachable("the name server", error) from None
+            raise unreachable(_SERVER, error) from None
 
     def _ask(self, message: dns.message.Message) -> dns.message.Message:
         refused = f"the name server refuses updates of zone {self._name}"
@@ -104,9 +106,9 @@ class DynamicUpdates(Zone):
         except (dns.tsig.PeerError, dns.tsig.BadSignature):
             raise DnsError(f"{refused} (TSIG error): {advice}", Cause.REFUSED) from None
         except dns.exception.Timeout:
-            raise unreachable("the name server", TimeoutError()) from None
+            raise unreachable(_SERVER, TimeoutError()) from None
         except (OSError, EOFError) as error:
-            raise unreachable("the name server", error) from None
+            raise unreachable(_SERVER, error) from None
         code = response.rcode()
         if code in (dns.rcode.REFUSED, dns.rcode.NOTAUTH, dns.rcode.NOTZONE, dns.rcode.NOTIMP):
             raise DnsError(f"{refused} ({code.name}): {advice}", Cause.REFUSED)

@@ -280,7 +280,7 @@ class Planner:
             was = f"{name.wildcard} ({and_more(name.wildcard_values)})"
             return f"{was} will no longer answer for it{_hiding_note(name)}"
         if not self.is_routed(name.id):
-            return f"a deeper name hides {patterns_of(name.id)[1]} from it"
+            return f"{patterns_of(name.id)[1]} does not match it, because a name below it exists"
         return ""
 
 

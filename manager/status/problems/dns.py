@@ -9,8 +9,9 @@ from common.model.routes import ROUTING_ID
 from common.routes.hosts import WILDCARD
 from manager.cluster.clock.display import shown_date
 from manager.cluster.reasons import swarmctl
+from manager.routes.acme_steps import settle_seconds
 from manager.routes.dns import zone_backoff as backoff
-from manager.routes.dns.interfaces import Cause
+from manager.routes.dns.interfaces import Cause, publication_seconds
 from manager.routes.routers import routing_of
 from manager.status.problems.problem import ObjectType, Problem, Severity
 from manager.store.state import State
@@ -20,8 +21,8 @@ OUTAGE_SECONDS_MIN: Final = 60.0
 LISTED_MAX: Final = 7
 _WHOLE_ZONE_KEYS: Final = ("cloudflare", "digitalocean", "hetzner")
 _ADVICE: Final = {
-    Cause.REFUSED: "check that the token is valid and may edit the zone; set another with "
-    "`swarmctl swarm update --dns-secret`",
+    Cause.REFUSED: "check that the token or key is valid and may edit the zone; "
+    "`swarmctl swarm update --dns-secret NAME` sets it and tries again now",
     Cause.LIMITED: "requests for all zones wait for the rate limit; check what else uses the account",
     Cause.UNAVAILABLE: "check the provider's status, and that the managers can reach its API",
 }
@@ -30,7 +31,7 @@ _ADVICE: Final = {
 def dns_problems(state: State, now: float) -> Iterator[Problem]:
     """At most one of each kind: a revoked token fails for all zones at once."""
     settings = routing_of(state).dns
-    if zones := _failing_zones(state, settings, now):
+    if zones := failing_zones(state, settings, now):
         reasons = [_reason(state, one, settings, now) for one in zones[:LISTED_MAX]]
         advice = [
             text for cause, text in _ADVICE.items() if any(one.cause == cause for one in zones)
@@ -43,17 +44,40 @@ def dns_problems(state: State, now: float) -> Iterator[Problem]:
         reasons = [f"{one.remains}: {one.error}" for one in left]
         advice = ["the removal is retried for about a day; after that, remove it at the provider"]
         yield _problem("dns-challenge", "record not removed", _listed(reasons, len(left)) + advice)
+    yield from _overdue_records(state, now)
+
+
+def _overdue_records(state: State, now: float) -> Iterator[Problem]:
+    """An order waits for up to an hour, and has no error until then."""
+    routing = routing_of(state)
+    late = [
+        txt
+        for txt in state.dns_challenges.values()
+        if (host := state.route_hosts.get(txt.host))
+        and not (txt.error or txt.is_removed)
+        and now - txt.written_at
+        >= publication_seconds(txt.provider) + settle_seconds(host, routing)
+    ]
+    if reasons := sorted(f"{txt.host} still waits for the TXT record {txt.name}" for txt in late):
+        advice = (
+            "check the zone's NS records and transfers, and that managers reach its name servers"
+        )
+        yield _problem("dns-challenge-late", "record late", [*_listed(reasons, len(late)), advice])
+
+
+def _has_zone(state: State, settings: DnsSettings) -> bool:
+    """A refusal is normal for a zone at another provider, unless the account has no zone at all."""
+    return any(backoff.is_known(zone, settings) for zone in state.dns_zones.values())
 
 
 def _failed_probes(state: State, settings: DnsSettings, shown: list[DnsZone]) -> Iterator[Problem]:
-    # A refusal is normal for a zone at another provider, unless the account has no zone at all.
-    has_zone = any(backoff.is_known(zone, settings) for zone in state.dns_zones.values())
+    has_zone = _has_zone(state, settings)
     faults, notes = list[str](), list[str]()
     for name in sorted(backoff.used_zones(state) - {zone.id for zone in shown}):
         if backoff.is_known(zone := state.dns_zones[name], settings) and zone.probe.error:
             (notes if _is_inconclusive(state, zone) else faults).append(zone.probe.error)
         elif not has_zone and backoff.is_failing(zone, settings):
-            faults.append(f"zone {name} cannot be read at {settings.provider}: {zone.error}")
+            faults.append(f"zone {name} at {settings.provider}: {zone.error}")
     if reasons := faults or notes:
         again = f"`swarmctl swarm update --dns-provider {settings.provider}` tries again now"
         problem = _problem("dns-probe", "probe failed", [*_listed(reasons, len(reasons)), again])
@@ -73,7 +97,8 @@ def _is_inconclusive(state: State, zone: DnsZone) -> bool:
     return (is_used or zone.delegating_host in hosts) and zone.provider not in _WHOLE_ZONE_KEYS
 
 
-def _failing_zones(state: State, settings: DnsSettings, now: float) -> list[DnsZone]:
+def failing_zones(state: State, settings: DnsSettings, now: float) -> list[DnsZone]:
+    """Those whose errors the problem ``dns-provider`` shows."""
     failing = [
         zone
         for zone in state.dns_zones.values()
@@ -88,6 +113,8 @@ def _failing_zones(state: State, settings: DnsSettings, now: float) -> list[DnsZ
     for host in state.route_hosts.values():
         if host.id.startswith(WILDCARD) and host.backoff.error and not host.released_at:
             needed.add(next(filter(state.dns_zones.__contains__, backoff.domains_of(host.id)), ""))
+    if needed & {zone.id for zone in failing} and not _has_zone(state, settings):
+        needed |= used
     return sorted((one for one in failing if one.id in needed), key=lambda one: one.id)
 
 

@@ -15,6 +15,7 @@ from manager.routes.dns.interfaces import publication_seconds
 from manager.routes.dns.record_plan import NameState, Plan, foreign_addresses
 from manager.routes.dns.record_routers import public_addresses, routers_of
 from manager.routes.dns.record_view import RecordView
+from manager.status.problems.dns import LISTED_MAX, failing_zones
 from manager.status.problems.problem import ObjectType, Problem, Severity
 from manager.store.state import State
 
@@ -35,7 +36,7 @@ def record_problems(visible: State, now: float) -> Iterator[Problem]:
         yield _problem("dns-records-paused", "paused", [PAUSED, advice], _command(view, resume))
     elif inside := [one for one in plans if one[1].state is not NameState.OUTSIDE]:
         yield from _without_address(view)
-        yield from _failing(view, inside)
+        yield from _failing(view, inside, now)
         yield from _unconfirmed(view, inside, now)
         yield from _foreign(view, inside)
 
@@ -48,16 +49,19 @@ def _without_address(view: RecordView) -> Iterator[Problem]:
         yield _problem("dns-no-address", "no public address", reasons)
 
 
-def _failing(view: RecordView, plans: Plans) -> Iterator[Problem]:
+def _failing(view: RecordView, plans: Plans, now: float) -> Iterator[Problem]:
     failing = [(name, plan, why) for name, plan in plans if (why := view.error_of(name, plan))]
     if not failing:
         return
     reasons = [f"cannot update {and_more([name.id for name, _, _ in failing])}"]
     dead = sorted({one for _, plan, _ in failing if plan.is_urgent for one in plan.remove})
     if dead:
-        advice = "remove the records at the provider by hand if this lasts"
+        advice = "remove the records at the provider manually if this persists"
         reasons = [f"DNS still sends clients to {and_more(dead)}: {advice}", *reasons]
-    reasons += [*dict.fromkeys(why for _, _, why in failing)][:NAMES_MAX]
+    # A critical problem repeats the provider's error, because it may be the only one that alerts.
+    shown = () if dead else failing_zones(view.state, view.settings, now)[:LISTED_MAX]
+    known = {zone.error for zone in shown}
+    reasons += [*dict.fromkeys(why for _, _, why in failing if why not in known)][:NAMES_MAX]
     severity = Severity.CRITICAL if dead else Severity.WARNING
     yield _problem("dns-records-failing", "not updated", reasons, severity=severity)
 
@@ -75,7 +79,7 @@ def _unconfirmed(view: RecordView, plans: Plans, now: float) -> Iterator[Problem
     for name in wrong or late:
         hosts.setdefault(name.mismatch, []).append(name.id)
     if reasons := [f"{and_more(group)}: {why}" for why, group in hosts.items()][:NAMES_MAX]:
-        reasons += ["check the records at the provider, and the zone's NS records"] if wrong else []
+        reasons += ["check the provider's records, NS records and zone transfers"] if wrong else []
         severity = Severity.CRITICAL if urgent else Severity.WARNING
         problem = _problem("dns-records-unconfirmed", "not confirmed", reasons, severity=severity)
         yield replace(problem, is_note=not wrong)

@@ -323,9 +323,10 @@ def test_the_zone_at_the_end_of_a_cname_decides(host, cname, is_stored, expected
     ("host", "fault", "expected"),
     [
         (WILD, {"error": DOWN}, "cannot use DNS-01: no response"),
-        (WILD, {"error": REFUSED}, "the DNS provider has no zone shop.org, or refuses the credentials"),
+        (WILD, {"error": REFUSED}, "the DNS provider has no zone shop.org, or refuses the credentials: invalid token"),
         (WILD, {"lookup_error": DOWN}, "cannot use DNS-01: no response"),
-        ("*.other.org", {}, "the DNS provider has no zone other.org, or refuses the credentials"),
+        ("*.other.org", {}, ("the DNS provider has no zone other.org, or refuses the credentials: "
+         "the account has no zone other.org")),
         ("*.nowhere.org", {}, "no DNS zone contains _acme-challenge.nowhere.org"),
         (ZONE, {"error": DOWN}, "cannot use DNS-01: no response; it leads elsewhere"),
     ],

@@ -18,6 +18,7 @@ from manager.routes.dns.interfaces import Cause, DnsError, Record
 from manager.routes.dns.record_names import ABANDON_SECONDS, adopted
 from manager.routes.dns.record_plan import GRACE_SECONDS, Planner
 from manager.routes.dns.zone_backoff import FOREIGN_SECONDS
+from manager.status.problems.dns import dns_problems
 from manager.status.problems.dns_records import record_problems
 from tests.support.dns_records import (
     A1,
@@ -334,6 +335,18 @@ async def test_a_bad_name_and_a_bad_zone_block_no_others(made):
     assert made.addresses(hosts[8]) == (A1, A3)
     reasons = problems(made)["dns-records-failing"].reasons
     assert reasons[0] == f"cannot update {OTHER_ZONE} and {hosts[7]}"
+
+
+@story
+async def test_a_revoked_token_is_repeated_only_in_a_critical_problem(made):
+    await made.route(WWW)
+    made.dns.error = DnsError("HTTP 403", Cause.REFUSED)
+    await made.route(f"new.{ZONE}")
+    [provider] = dns_problems(made.state, made.clock.now())
+    assert "HTTP 403" in provider.reasons[0]
+    assert problems(made)["dns-records-failing"].reasons == (f"cannot update new.{ZONE}",)
+    await made.set_state("n2", DOWN, 5)
+    assert "HTTP 403" in problems(made)["dns-records-failing"].reasons
 
 
 @story

@@ -79,7 +79,7 @@ async def test_a_provider_is_tried_on_the_routes_and_shown_by_name(swarm, swarmc
         0,
         (
             "DNS-01 through cloudflare is available in zones blog.test and shop.test.\n"
-            "HTTP-01 remains for other.test.\nSwarm updated.\n"
+            "HTTP-01 is still used for other.test.\nSwarm updated.\n"
         ),
         "",
     )
@@ -98,8 +98,8 @@ async def test_without_routes_and_acme_it_says_what_is_missing(update, dns):
 @pytest.mark.parametrize(
     ("error", "warning"),
     [
-        (REFUSED, "refuses the zones of all routes, so check the token: HTTP 403"),
-        (DnsError("HTTP 502"), "could not be asked for zone shop.test: HTTP 502"),
+        (REFUSED, "denies access to every zone; check the credentials: HTTP 403"),
+        (DnsError("HTTP 502"), "cannot query cloudflare for zone shop.test: HTTP 502"),
     ],
 )
 async def test_a_first_provider_that_fails_is_set_with_a_warning(
@@ -128,7 +128,7 @@ async def test_a_provider_that_hangs_is_given_up(swarm, update, dns, monkeypatch
     monkeypatch.setattr(account_check, "REQUEST_SECONDS_MAX", 0.01)
     dns.read = lambda *_: asyncio.Event().wait()
     _, out, err = await update(*ON)
-    assert "could not be tried for shop.test" in out
+    assert "could not be verified for shop.test" in out
     assert "no response within" in err
 
 
@@ -136,7 +136,7 @@ async def test_a_provider_that_hangs_is_given_up(swarm, update, dns, monkeypatch
 async def test_the_number_of_requests_is_bounded(swarm, update, dns, error, most):
     dns.records, dns.error = {f"z{n}.test": set() for n in range(30)}, error
     await swarm.add(routed("web", " ".join(f"{zone}:80" for zone in dns.records)))
-    assert "could not be tried for z" in (await update(*ON))[1]
+    assert "could not be verified for z" in (await update(*ON))[1]
     assert len(dns.requests) == most
 
 

@@ -114,7 +114,7 @@ async def test_a_token_that_has_no_zone_is_a_warning():
     async with connected(WWW) as (world, dns):
         dns.error = REFUSED
         await asyncio.sleep(60)
-        assert problems(world)["dns-probe"].endswith("cannot be read at cloudflare: not permitted")
+        assert problems(world)["dns-probe"].endswith(f"zone {ZONE} at cloudflare: not permitted")
         dns.error = None
         await set_provider(world.store, probe_revision=2)
         await asyncio.sleep(60)
