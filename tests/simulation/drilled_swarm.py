@@ -191,15 +191,20 @@ class Hosts:
                 await made.clock.sleep(HEARTBEAT_SECONDS)
 
     def running(self, name):
-        """The tasks whose containers run. Without a quorum, those with a lease have stopped."""
+        """The tasks whose containers run. Without a quorum, those with a lease need their standby."""
         planned = next(one for one in self.scenario.services if one.name == name)
         return [
             task
             for task in self.world.state.tasks_of_service(name)
             if task.status.state is TaskState.RUNNING
             and task.node_id != self.dead
-            and (self.has_quorum or not planned.has_lease)
+            and (self.has_quorum or not planned.has_lease or self._gets_grants(task))
         ]
+
+    def _gets_grants(self, task):
+        standby_id = task.lease and task.lease.grantor and task.lease.grantor.standby_id
+        pairs = (pairs.get(standby_id) for pairs in self.standbys.pairs.values())
+        return any(pair and self.standbys.is_connected(pair.assigned) for pair in pairs)
 
     def volumes(self, task):
         return [volume for _, volume in self.world.disks.mount(task, self.world.clock.now())]

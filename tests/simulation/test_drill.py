@@ -81,7 +81,8 @@ def compare(scenario, predicted, seen):
         assert said.reason or real.outcome != "stays-down"
 
 
-@pytest.mark.parametrize("seed", seeds("SWARMD_DRILL_SEEDS", "0:3"))
+# In seed 91, a writer keeps running on its standby's grants after the only manager is lost.
+@pytest.mark.parametrize("seed", sorted({*seeds("SWARMD_DRILL_SEEDS", "0:3"), 91}))
 async def test_the_answer_of_the_drill_is_what_happens(seed, caplog, record_property):
     scenario, results = Scenario(seed), {}
     for host in scenario.hosts:
