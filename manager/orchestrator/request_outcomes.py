@@ -6,7 +6,7 @@ new tasks fail above that level, and do not pass while their backlog grows.
 """
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import reduce
 from itertools import accumulate
 from typing import Final, NamedTuple
@@ -239,16 +239,30 @@ def _fails_against_earlier(intervals: Sequence[Interval], new: Responses, limit:
 
 def _is_worse(olds: Sequence[Responses], new_share: float) -> bool:
     """Whether the old tasks have lately failed a larger share of their requests."""
-    for found in accumulate(reversed(olds), Responses.plus):
-        count = _requests(found)
-        failed = count - found.answered if _is_silent(found) else found.errors
+    for periods, (found, failed, count) in enumerate(_going_back(olds), 1):
         if failed >= FEW_MIN:
             share = failed / count
             if (share if _is_down(found) else wilson_lower_bound(share, count)) > new_share:
                 return True
-        if count >= BASELINE_RESPONSES:
+        if count >= OUTAGE_REQUESTS and _has_recovered(olds[:-periods], failed, count):
             break
     return False
+
+
+def _going_back(periods: Sequence[Responses]) -> Iterator[tuple[Responses, int, int]]:
+    """The sums of the last one, two and more periods up to a baseline, each with its failures and requests."""
+    for found in accumulate(reversed(periods), Responses.plus):
+        count = _requests(found)
+        yield found, count - found.answered if _is_silent(found) else found.errors, count
+        if count >= BASELINE_RESPONSES:
+            return
+
+
+def _has_recovered(before: Sequence[Responses], failed: int, count: int) -> bool:
+    """Whether the latest failures are fewer than chance explains. The earlier ones then say nothing about now."""
+    highest = 1 - wilson_lower_bound(1 - failed / count, count)
+    earlier = ((lost, total) for _, lost, total in _going_back(before) if lost >= FEW_MIN)
+    return any(wilson_lower_bound(lost / total, total) > highest for lost, total in earlier)
 
 
 # ------------------------------------------------------------------------------------------ backlog

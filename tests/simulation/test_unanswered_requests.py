@@ -354,6 +354,17 @@ async def test_a_release_that_has_failed_before_may_repair_a_quiet_site():
         assert "too few requests" in web.service.rollout.why_not_judged
 
 
+@pytest.mark.parametrize("outage", [1.0, 0.7])
+async def test_an_outage_that_ended_before_the_update_does_not_prevent_a_rollback(outage):
+    async with traffic(JUDGED) as web:
+        web.per_second, web.image_errors = 200, {"web:1": outage}
+        await web.run(20)
+        web.per_second, web.image_errors = 5, {"bad": 0.3}
+        await web.run(5)
+        assert (await web.deploy("bad")).outcome is Outcome.FAILED
+        assert "bad" not in images(web)
+
+
 async def test_a_failed_update_is_not_rolled_back_to_tasks_that_do_worse():
     async with traffic(JUDGED | SOON) as web:
         web.per_second, web.image_errors, web.silent = 20, {"web:1": 1.0}, {"n2"}
