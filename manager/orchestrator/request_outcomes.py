@@ -239,27 +239,42 @@ def _fails_against_earlier(intervals: Sequence[Interval], new: Responses, limit:
 
 def _is_worse(olds: Sequence[Responses], new_share: float) -> bool:
     """Whether the old tasks have lately failed a larger share of their requests."""
-    for periods, (found, failed, count) in enumerate(_going_back(olds), 1):
+    for found, failed, count in _going_back(_since_recovery(olds)):
         if failed >= FEW_MIN:
             share = failed / count
             if (share if _is_down(found) else wilson_lower_bound(share, count)) > new_share:
                 return True
-        if count >= OUTAGE_REQUESTS and _has_recovered(olds[:-periods], failed, count):
-            break
     return False
+
+
+def _failures(found: Responses) -> int:
+    return _requests(found) - found.answered if _is_silent(found) else found.errors
 
 
 def _going_back(periods: Sequence[Responses]) -> Iterator[tuple[Responses, int, int]]:
     """The sums of the last one, two and more periods up to a baseline, each with its failures and requests."""
     for found in accumulate(reversed(periods), Responses.plus):
         count = _requests(found)
-        yield found, count - found.answered if _is_silent(found) else found.errors, count
+        yield found, _failures(found), count
         if count >= BASELINE_RESPONSES:
             return
 
 
+def _since_recovery(periods: Sequence[Responses]) -> Sequence[Responses]:
+    """Without an outage that has ended, which says nothing about the tasks now."""
+    for later, (_, failed, count) in enumerate(_going_back(periods), 1):
+        follows_failure = later < len(periods) and _failures(periods[-later - 1])
+        if (
+            follows_failure
+            and count >= OUTAGE_REQUESTS
+            and _has_recovered(periods[:-later], failed, count)
+        ):
+            return periods[-later:]
+    return periods
+
+
 def _has_recovered(before: Sequence[Responses], failed: int, count: int) -> bool:
-    """Whether the latest failures are fewer than chance explains. The earlier ones then say nothing about now."""
+    """Whether the latest failures are fewer than chance explains."""
     highest = 1 - wilson_lower_bound(1 - failed / count, count)
     earlier = ((lost, total) for _, lost, total in _going_back(before) if lost >= FEW_MIN)
     return any(wilson_lower_bound(lost / total, total) > highest for lost, total in earlier)
@@ -341,7 +356,8 @@ def _baseline(intervals: Sequence[Interval]) -> Responses:
     first = next((place for place, one in enumerate(intervals) if any(one.new)), len(intervals))
     count = sum(_requests(one.old) for one in intervals[first:])
     olds = [one.old for one in intervals if any(one.old)]
-    return _latest(olds, max(count, BASELINE_RESPONSES))
+    recent = _latest(_since_recovery(olds), BASELINE_RESPONSES)
+    return recent if _requests(recent) >= count else _latest(olds, count)
 
 
 def _both_counts(new: Responses, old: Responses, *, is_about_hangs: bool) -> str:

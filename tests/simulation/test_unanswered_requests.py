@@ -361,8 +361,9 @@ async def test_an_outage_that_ended_before_the_update_does_not_prevent_a_rollbac
         await web.run(20)
         web.per_second, web.image_errors = 5, {"bad": 0.3}
         await web.run(5)
-        assert (await web.deploy("bad")).outcome is Outcome.FAILED
-        assert "bad" not in images(web)
+        result = await web.deploy("bad")
+        assert (result.outcome, images(web)) == (Outcome.FAILED, {"web:1"})
+        assert "the old ones 0 of" in result.reason
 
 
 async def test_a_failed_update_is_not_rolled_back_to_tasks_that_do_worse():
