@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from common.labels.table import MAX_ERROR_RATE
 from common.labels.validation import settings_in
 from common.model.service import Service, ServiceSpec
 from common.model.stack import STACK_LABEL
@@ -100,9 +101,22 @@ def _closed_alike(
                     labels.pop(
                         names.get((option, route), option * (is_for_all and routes <= kept)), None
                     )
+        if routes == route_names(new):
+            labels = _with_changed_limit(labels, old, new)
         if labels != other.spec.labels:
             spec, now = replace(other.spec, labels=labels), max(after.sent_at, other.updated_at)
             yield transitions.updated(other, spec, state.tasks_of_service(other.id), now)
+
+
+def _with_changed_limit(
+    labels: dict[str, str], old: Mapping[str, str], new: Mapping[str, str]
+) -> dict[str, str]:
+    """In a rename, either service may be the one that stays, so both get a change of the error limit."""
+    name = MAX_ERROR_RATE.name
+    if old.get(name) == new.get(name):
+        return labels
+    others = {label: text for label, text in labels.items() if label != name}
+    return others | {name: new[name]} if name in new else others
 
 
 def handed_over(state: State, service: Service, wanted: ServiceSpec) -> set[str]:

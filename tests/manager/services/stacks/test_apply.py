@@ -276,6 +276,18 @@ async def test_a_setting_that_is_removed_after_a_failed_rename_does_not_return(s
     assert settings(shop) == {"app": {}}
 
 
+@pytest.mark.parametrize("is_added", [True, False])
+@pytest.mark.parametrize(("changed", "kept"), [("web", "app"), ("app", "web")])
+async def test_a_change_of_the_error_limit_during_a_rename_is_kept(shop, changed, kept, is_added):
+    limit, images = {"swarmd.update.max-error-rate": "5%"}, {"web": "v1", "app": "crash:1"}
+    await submit(shop, site("web", "v1"))
+    await command(shop, site("web", "v1", more={} if is_added else limit))
+    await submit(shop, site("app", "crash:1"))
+    await command(shop, site(changed, images[changed], more=limit if is_added else {}))
+    await submit(shop, site(kept, "v1"))
+    assert settings(shop)[kept] == (limit if is_added else {})
+
+
 async def test_ready_canaries_do_not_keep_the_old_owner_of_a_route_from_its_update(shop):
     both = {"swarmd.route": "www.test:80,api.test:80"}
     await submit(shop, site("web", "v1", more=both), site("api", "v1", "old", replicas=2))
