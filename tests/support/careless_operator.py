@@ -193,6 +193,7 @@ class Operator(Terminal):
         self._expects_failover = False
         self._has_removed = False
         """A rollback may then return to a stack without the database."""
+        self._renamed_at = 0.0
 
     def begin(self) -> None:
         """The protection is in the file, or a command adds it as the manual shows."""
@@ -290,6 +291,8 @@ class Operator(Terminal):
     def _outage(self, node: str, fault: Callable[[str], None], *, is_attended=True) -> None:
         site, oracle, rng = self._site, self._oracle, self._rng
         oracle.before_request()
+        # Without `stack protect`, a rename is a planned stop until the new service runs.
+        self._expects_failover &= oracle.has_written(self._renamed_at)
         fault(node)
         oracle.host_lost(node)
         oracle.note(f"  {node} is gone")
@@ -392,6 +395,7 @@ class Operator(Terminal):
     def stack_rollback(self) -> None:
         good = [one["Release"] for one in self._history() if one["Outcome"] == "succeeded"]
         to = ("--to", str(self._rng.choice(good))) if good and self._rng.random() < 0.5 else ()
+        self._note_unfinished_rename()
         code, output = self._run("stack", "rollback", "--detach", *to, STACK)
         self._expects_failover &= "back to 0" not in output and not self._has_removed
         if code == 0:
@@ -461,7 +465,10 @@ class Operator(Terminal):
         self._oracle.note(f"  {file}")
         is_new = all(one.version != file.version for one in self._files)
         flags = ("--detach", "--prune", "--resolve-image=never", *flags)
+        is_rename = bool(self._files) and self._files[-1].database != file.database
         code, _ = self._run("stack", "deploy", *flags, "-c", str(path), STACK)
+        if is_rename:
+            self._renamed_at = self._site.now()
         self._settings.deployed(file.settings, is_accepted=code == 0)
         self._oracle.scaled(is_wanted=True)
         self._release = file if code == 0 else None
@@ -522,7 +529,23 @@ class Operator(Terminal):
     def _inspect(self) -> None:
         for service, names in self._services():
             if spec := self._spec(service):
-                self._oracle.check_settings(spec["Labels"], names)
+                labels = self._after_handover(spec) if names is OF_WEB else spec["Labels"]
+                self._oracle.check_settings(labels, names)
+        if not self._release:
+            self._note_unfinished_rename()
+
+    def _note_unfinished_rename(self) -> None:
+        webs = [self._spec(f"{STACK}_{name}") for name in WEB_NAMES]
+        for web in webs if all(webs) else ():
+            self._settings.may_stay(web["Labels"])
+
+    def _after_handover(self, spec: dict) -> dict[str, str]:
+        """A service that a deploy is replacing keeps the restrictions of its own file until it is removed."""
+        name = self._release and f"{STACK}_{WEB_NAMES[NAMES.index(self._release.database)]}"
+        labels = spec["Labels"]
+        if not name or name == spec["Name"] or not (successor := self._spec(name)):
+            return labels
+        return {key: text for key, text in labels.items() if key in successor["Labels"]}
 
     def _writes_from_now(self) -> Callable[[], bool]:
         since = self._site.now()

@@ -104,6 +104,11 @@ class Settings:
             self.permitted[name].add(OFF)
             self._lapsed.add(name)
 
+    def may_stay(self, labels: Mapping[str, str]) -> None:
+        """The rollback of an unfinished rename keeps the old service, whose restrictions were never lifted."""
+        for name in labels.keys() & OF_WEB:
+            self.permitted[name].add(labels[name])
+
     def observed(self, name: str, value: str) -> None:
         """Ends the doubt. But a rollback may bring back a removed service, with what was never taken back."""
         if value or name not in self._lapsed or value not in self.permitted[name]:
