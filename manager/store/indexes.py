@@ -104,6 +104,7 @@ def _networks_of(task: Task | None) -> Iterable[str]:
 
 
 SHARED_KEYS_MIN = 64
+_SEARCHED_LABELS_MAX = 16
 INDEXED_LABELS_MAX = 1000
 MANY_LABELS = ""
 """The key of services with more labels, which are searched instead: each write would update all their keys."""
@@ -183,9 +184,15 @@ class LabelIndexes:
 
     def note(self, old: Service | None, new: Service | None) -> None:
         """Takes in a created, changed or deleted service."""
-        if (new and has_own_labels(new.spec.labels)) or (old and has_own_labels(old.spec.labels)):
+        if (new and _may_have_own_labels(new)) or (old and _may_have_own_labels(old)):
             for index in self._indexes:
                 index.note(old, new)
+
+
+def _may_have_own_labels(service: Service) -> bool:
+    """Searching many labels would cost more than the indexes do."""
+    labels = service.spec.labels
+    return len(labels) > _SEARCHED_LABELS_MAX or has_own_labels(labels)
 
 
 class Prefixes:
