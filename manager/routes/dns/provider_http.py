@@ -123,7 +123,7 @@ class Transport(ContextAdapter):
             return DnsError(f"{reason}: check the DNS secret and its permissions", Cause.REFUSED)
         is_deliberate = isinstance(error, LexiconError | RejectedError) or type(error) is Exception
         if not is_open and (failed or is_deliberate or last is None):
-            reason = f"{name} has no zone {zone} in this account{failed}"
+            reason = f"{name} has no zone {zone} for the options of the DNS secret{failed}"
             return DnsError(reason, Cause.REFUSED)
         if failed or is_deliberate:
             return DnsError(f"{name} has rejected a request for zone {zone}{failed}")

@@ -9,9 +9,8 @@ from common.model.routes import ROUTING_ID
 from common.routes.hosts import WILDCARD
 from manager.cluster.clock.display import shown_date
 from manager.cluster.reasons import swarmctl
-from manager.routes.acme_steps import settle_seconds
 from manager.routes.dns import zone_backoff as backoff
-from manager.routes.dns.interfaces import Cause, publication_seconds
+from manager.routes.dns.interfaces import Cause
 from manager.routes.routers import routing_of
 from manager.status.problems.problem import ObjectType, Problem, Severity
 from manager.store.state import State
@@ -44,25 +43,6 @@ def dns_problems(state: State, now: float) -> Iterator[Problem]:
         reasons = [f"{one.remains}: {one.error}" for one in left]
         advice = ["the removal is retried for about a day; after that, remove it at the provider"]
         yield _problem("dns-challenge", "record not removed", _listed(reasons, len(left)) + advice)
-    yield from _overdue_records(state, now)
-
-
-def _overdue_records(state: State, now: float) -> Iterator[Problem]:
-    """An order waits for up to an hour, and has no error until then."""
-    routing = routing_of(state)
-    late = [
-        txt
-        for txt in state.dns_challenges.values()
-        if (host := state.route_hosts.get(txt.host))
-        and not (txt.error or txt.is_removed)
-        and now - txt.written_at
-        >= publication_seconds(txt.provider) + settle_seconds(host, routing)
-    ]
-    if reasons := sorted(f"{txt.host} still waits for the TXT record {txt.name}" for txt in late):
-        advice = (
-            "check the zone's NS records and transfers, and that managers reach its name servers"
-        )
-        yield _problem("dns-challenge-late", "record late", [*_listed(reasons, len(late)), advice])
 
 
 def _has_zone(state: State, settings: DnsSettings) -> bool:

@@ -20,7 +20,6 @@ REVOKED = DnsZone(
 FOREIGN, DOWN = replace(REVOKED, provider=""), replace(REVOKED, cause="unavailable")
 WILDCARD = host("*.a.shop.test", backoff=Backoff(error="it has failed"))
 LEFT = DnsChallenge(id="c", host="h", zone="z", name="_acme.shop.test", value="v", written_at=1.0)
-AWAITED = replace(LEFT, host=WILDCARD.id, provider="cloudflare", written_at=-100.0)
 COPIES = (WildcardCopy(type="A", name="a.shop.test", value="192.0.2.1"),)
 
 
@@ -33,7 +32,6 @@ COPIES = (WildcardCopy(type="A", name="a.shop.test", value="192.0.2.1"),)
         ([ON, WILDCARD, FOREIGN], "zone shop.test"),
         ([replace(ON, dns=replace(SETTINGS, probe_revision=1)), WILDCARD, FOREIGN, host("b.test"),
           replace(FOREIGN, id="b.test")], "zone b.test"),
-        ([ON, WILDCARD, AWAITED], "*.a.shop.test still waits for the TXT record _acme.shop.test|check"),
         ([ON, replace(LEFT, error="HTTP 502")], '_acme.shop.test TXT "v": HTTP 502'),
         ([ON, replace(LEFT, error="no", is_removed=True, copies=COPIES)], "records of a.shop.test: no"),
     ],
@@ -55,9 +53,6 @@ def test_a_problem_says_what_fails_and_what_to_do(objects, expected):
         [ON, host("*.shop.test"), FOREIGN],
         [ON, WILDCARD, FOREIGN, DnsZone(id="a.shop.test", provider="cloudflare", revision=1)],
         [ON, LEFT],
-        [ON, WILDCARD, replace(AWAITED, written_at=0.0)],
-        [ON, WILDCARD, replace(AWAITED, provider="linode")],
-        [ON, WILDCARD, replace(AWAITED, is_removed=True)],
     ],
 )
 def test_what_needs_no_attention_is_no_problem(objects):
