@@ -17,7 +17,7 @@ ERRORS_MIN: Final = 8
 STANDARD_ERRORS: Final = 3.5
 """The margin of a failure. It is far above the usual 1.64, because the test is repeated with every report."""
 ENDED_OUTAGE_CHANCE: Final = 0.001
-"""An outage has ended if a steady rate would this rarely put all its errors before the last responses."""
+"""An outage has ended if a steady rate is this much less likely than a drop."""
 
 
 class Comparison(NamedTuple):
@@ -83,17 +83,44 @@ def _start_of_latest(olds: Sequence[Responses]) -> int:
 
     Good times must not dilute an outage that has just begun, and one that has ended must not excuse the new tasks.
     """
-    first = first_clean = len(olds)
-    latest, clean = Responses(), 0
-    while first and latest.total < BASELINE_RESPONSES and latest.errors < ERRORS_MIN:
+    first, _ = _sample_before(olds, len(olds))
+    return first + start_of_recovery(olds[first:])
+
+
+def _sample_before(periods: Sequence[Responses], end: int) -> tuple[int, Responses]:
+    """The first index and the sum of the fewest periods before ``end`` that show an error rate."""
+    first, total, errors = end, 0, 0
+    while first and total < BASELINE_RESPONSES and errors < ERRORS_MIN:
         first -= 1
-        latest = latest.plus(olds[first])
-        if not latest.errors:
-            first_clean, clean = first, latest.total
-    if latest.errors < ERRORS_MIN:
-        return first
-    chance = (1 - clean / latest.total) ** latest.errors
-    return first_clean if chance < ENDED_OUTAGE_CHANCE else first
+        total, errors = total + periods[first].total, errors + periods[first].errors
+    return first, Responses(total, errors)
+
+
+def start_of_recovery(periods: Sequence[Responses]) -> int:
+    """The index of the first period after an outage that has ended within the last baseline, or 0."""
+    total = errors = 0
+    for first in range(len(periods) - 1, 0, -1):
+        total, errors = total + periods[first].total, errors + periods[first].errors
+        if periods[first - 1].errors:
+            _, before = _sample_before(periods, first)
+            if _has_dropped(before, Responses(total, errors)):
+                return first
+        if total >= BASELINE_RESPONSES:
+            break
+    return 0
+
+
+def _has_dropped(before: Responses, after: Responses) -> bool:
+    """A likelihood-ratio test of two Poisson rates against a steady one."""
+    if after.errors * before.total >= before.errors * after.total:
+        return False
+    steady = (before.errors + after.errors) / (before.total + after.total)
+    log_ratio = sum(
+        part.errors * math.log(steady * part.total / part.errors)
+        for part in (before, after)
+        if part.errors
+    )
+    return log_ratio < math.log(ENDED_OUTAGE_CHANCE)
 
 
 def wilson_lower_bound(rate: float, size: int) -> float:

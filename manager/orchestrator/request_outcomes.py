@@ -6,7 +6,7 @@ new tasks fail above that level, and do not pass while their backlog grows.
 """
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from functools import reduce
 from itertools import accumulate
 from typing import Final, NamedTuple
@@ -17,6 +17,7 @@ from manager.orchestrator.error_rate import (
     ERRORS_MIN,
     STANDARD_ERRORS,
     compare,
+    start_of_recovery,
     wilson_lower_bound,
 )
 
@@ -239,11 +240,14 @@ def _fails_against_earlier(intervals: Sequence[Interval], new: Responses, limit:
 
 def _is_worse(olds: Sequence[Responses], new_share: float) -> bool:
     """Whether the old tasks have lately failed a larger share of their requests."""
-    for found, failed, count in _going_back(_since_recovery(olds)):
+    for found in accumulate(reversed(_since_recovery(olds)), Responses.plus):
+        failed, count = _failures(found), _requests(found)
         if failed >= FEW_MIN:
             share = failed / count
             if (share if _is_down(found) else wilson_lower_bound(share, count)) > new_share:
                 return True
+        if count >= BASELINE_RESPONSES:
+            break
     return False
 
 
@@ -251,33 +255,10 @@ def _failures(found: Responses) -> int:
     return _requests(found) - found.answered if _is_silent(found) else found.errors
 
 
-def _going_back(periods: Sequence[Responses]) -> Iterator[tuple[Responses, int, int]]:
-    """The sums of the last one, two and more periods up to a baseline, each with its failures and requests."""
-    for found in accumulate(reversed(periods), Responses.plus):
-        count = _requests(found)
-        yield found, _failures(found), count
-        if count >= BASELINE_RESPONSES:
-            return
-
-
 def _since_recovery(periods: Sequence[Responses]) -> Sequence[Responses]:
     """Without an outage that has ended, which says nothing about the tasks now."""
-    for later, (_, failed, count) in enumerate(_going_back(periods), 1):
-        follows_failure = later < len(periods) and _failures(periods[-later - 1])
-        if (
-            follows_failure
-            and count >= OUTAGE_REQUESTS
-            and _has_recovered(periods[:-later], failed, count)
-        ):
-            return periods[-later:]
-    return periods
-
-
-def _has_recovered(before: Sequence[Responses], failed: int, count: int) -> bool:
-    """Whether the latest failures are fewer than chance explains."""
-    highest = 1 - wilson_lower_bound(1 - failed / count, count)
-    earlier = ((lost, total) for _, lost, total in _going_back(before) if lost >= FEW_MIN)
-    return any(wilson_lower_bound(lost / total, total) > highest for lost, total in earlier)
+    failures = [Responses(_requests(period), _failures(period)) for period in periods]
+    return periods[start_of_recovery(failures) :]
 
 
 # ------------------------------------------------------------------------------------------ backlog
