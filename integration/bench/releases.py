@@ -58,7 +58,8 @@ def _in_turns(
 def _rows(title: str, unit: str, samples: Mapping[str, Sequence[float]]) -> Iterator[Row]:
     for name, theirs in samples.items():
         if name != OURS:
-            yield row("releases", title, unit, samples[OURS], Peer(name=name, samples=theirs))
+            peer = Peer(name=name, samples=theirs, is_paired=True)
+            yield row("releases", title, unit, samples[OURS], peer)
 
 
 def _services(sides: Mapping[str, service.Side], rounds: int) -> Iterator[Row]:

@@ -50,6 +50,8 @@ class Peer:
     name: str
     samples: Sequence[float]
     """None where that system is absent: the row says so."""
+    is_paired: bool = False
+    """Each sample was taken beside ours of the same index. The ratio is then the median of their ratios."""
 
 
 def row(
@@ -59,8 +61,11 @@ def row(
     value = statistics.median(samples)
     peer_value = statistics.median(peer.samples) if peer and peer.samples else None
     ratio = None
-    if peer_value is not None and value and peer_value:
-        ratio = value / peer_value if unit in _HIGHER_IS_BETTER else peer_value / value
+    if peer and value and peer_value:
+        pairs = zip(samples, peer.samples, strict=True) if peer.is_paired else [(value, peer_value)]
+        ratio = statistics.median(
+            ours / theirs if unit in _HIGHER_IS_BETTER else theirs / ours for ours, theirs in pairs
+        )
     return Row(
         bench=bench,
         name=name,
