@@ -20,6 +20,7 @@ from common.model.service import Global, Replicated, ReplicatedJob, ServiceSpec
 from common.model.stack import STACK_LABEL, Stack
 from common.model.task import TaskSpec, TaskState
 from common.protocol.image_messages import HeldImage, HeldImages
+from common.services.disconnect import enforced_lease
 from manager.dispatcher.liveness import Liveness
 from manager.dispatcher.status_reports import registration
 from manager.dispatcher.status_writer import StatusWriter
@@ -58,7 +59,6 @@ class Planned:
     gigabytes: int = 0
     image: str = "ok:1"
     is_protected: bool = False
-    has_lease: bool = False
 
     def spec(self):
         template = TaskSpec(
@@ -122,7 +122,6 @@ class Scenario:
             constraints=self._constraints(),
             gigabytes=rng.choice((0, 2)),
             is_protected=how != "none",
-            has_lease=how != "none",
         )
         web = {"swarmd.route": f"{stack}.test:80"} if self._sometimes(0.4) else {}
         web |= {"swarmd.depends-on": f"{stack}_db"} if self._sometimes(0.3) else {}
@@ -135,7 +134,7 @@ class Scenario:
             image="built:1" if self._sometimes(0.25) else "ok:1",
         )
         if self._sometimes(0.3):
-            add("files", mounts=(f"{stack}_files",), has_lease=is_protected)
+            add("files", mounts=(f"{stack}_files",))
         if self._sometimes(0.3):
             job = ReplicatedJob(max_concurrent=1, total_completions=1)
             add("cron", {"swarmd.schedule": "* * * * *"}, mode=job, mounts=(data,), image="exit:1")
@@ -192,13 +191,12 @@ class Hosts:
 
     def running(self, name):
         """The tasks whose containers run. Without a quorum, those with a lease need their standby."""
-        planned = next(one for one in self.scenario.services if one.name == name)
         return [
             task
             for task in self.world.state.tasks_of_service(name)
             if task.status.state is TaskState.RUNNING
             and task.node_id != self.dead
-            and (self.has_quorum or not planned.has_lease or self._gets_grants(task))
+            and (self.has_quorum or not enforced_lease(task) or self._gets_grants(task))
         ]
 
     def _gets_grants(self, task):

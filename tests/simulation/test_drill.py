@@ -82,7 +82,8 @@ def compare(scenario, predicted, seen):
 
 
 # In seed 91, a writer keeps running on its standby's grants after the only manager is lost.
-@pytest.mark.parametrize("seed", sorted({*seeds("SWARMD_DRILL_SEEDS", "0:3"), 91}))
+# In seed 52004, a writer has no lease, because its node is one of two managers.
+@pytest.mark.parametrize("seed", sorted({*seeds("SWARMD_DRILL_SEEDS", "0:3"), 91, 52004}))
 async def test_the_answer_of_the_drill_is_what_happens(seed, caplog, record_property):
     scenario, results = Scenario(seed), {}
     for host in scenario.hosts:
