@@ -374,6 +374,24 @@ async def test_only_a_grpc_call_with_its_status_in_trailers_is_reported_as_unver
     assert [*map(sum, zip(*found, strict=True))] == [6, 1, 2]
 
 
+async def test_a_grpc_call_that_fails_during_a_reading_is_counted_without_a_further_call(shop):
+    reader = shop.lone.router.account._current
+    run = reader.run
+
+    async def call_after_the_table(commands):
+        answer = await run(commands)
+        if commands[0].startswith("show table"):
+            reader.run = run
+            await shop.visit("h2", "POST", "grpc13")
+        return answer
+
+    await shop.visit("h2", "POST", "grpc0")
+    reader.run = call_after_the_table
+    await shop.measure()
+    assert shop.visits == {ANSWERED: 1, FAILED: 1}
+    await shop.agrees()
+
+
 async def test_a_race_with_the_end_of_keep_alive_is_no_failure(shop):
     for _ in range(3):
         async with session(SHOP) as client:

@@ -156,8 +156,9 @@ class Reader:
     async def _rows(self, names: Collection[str]) -> dict[str, dict[str, Row]]:
         """A request that ends in between must not seem to have vanished, so a backend is read before its servers."""
         has_grpc = any(name.endswith(GRPC) for name in names)
-        errors = await self.run([f"show table {grpc_errors.TABLE}"]) if has_grpc else ""
         answer = await self.run(_commands(names, _BACKENDS, _SERVERS))
+        # The table comes last: once its calls have ended, a backend is not read again until the next one.
+        errors = await self.run([f"show table {grpc_errors.TABLE}"]) if has_grpc else ""
         rows = read_rows(answer, set(names), errors)
         if not all(BACKEND in rows.get(name, ()) for name in names):
             raise ValueError("a backend is missing")
