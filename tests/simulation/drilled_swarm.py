@@ -143,6 +143,9 @@ class Scenario:
         if self._sometimes(0.3):
             add("agent", mode=Global(), constraints=self._constraints())
 
+    def has_quorum_without(self, host):
+        return 2 * len(set(self.managers) - {host}) > len(self.managers)
+
     def statuses(self):
         return {
             host: ManagerStatus(leader=host == self.leader, reachability=Reachability.REACHABLE)
@@ -222,7 +225,7 @@ class Hosts:
             made.host_clocks.step_some(rng, self.scenario.hosts)  # it would make a job due
         made.disks.silent.add(host)
         self.standbys.unreachable.add(host)
-        self.has_quorum = 2 * len(set(managers) - {host}) > len(managers)
+        self.has_quorum = self.scenario.has_quorum_without(host)
         if host == self.scenario.leader or not self.has_quorum:
             await made.abdicate()
             await made.clock.advance(1)

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from common.model.service import ReplicatedJob
+from common.services.disconnect import STOP_AFTER_LABEL, enforced_lease
 from manager.status.problems.drill.drill import Drill
 from tests.simulation.drilled_swarm import Scenario, drilled_swarm
 from tests.simulation.test_seeds import seeds
@@ -26,6 +27,19 @@ class Seen:
     nodes: tuple = ()
     seconds: float = 0.0
     loss: float = 0.0
+
+
+def check_leases(hosts):
+    """The agents obey any lease, so compare theirs with "When there is no lease" in docs/reference/pairs.md."""
+    scenario, standbys = hosts.scenario, hosts.world.state.standbys.values()
+    copied = {volume.name for standby in standbys for volume in standby.volumes}
+    for one in scenario.services:
+        can_fail_over = one.is_protected and not copied.isdisjoint(one.mounts)
+        for task in hosts.running(one.name):
+            needs_lease = STOP_AFTER_LABEL in one.labels or (
+                can_fail_over and scenario.has_quorum_without(task.node_id)
+            )
+            assert bool(enforced_lease(task)) == needs_lease, (one.name, task.node_id, task.lease)
 
 
 async def lose(hosts, host):
@@ -89,6 +103,7 @@ async def test_the_answer_of_the_drill_is_what_happens(seed, caplog, record_prop
     for host in scenario.hosts:
         async with drilled_swarm(scenario) as hosts:
             if not results:
+                check_leases(hosts)
                 state, now = hosts.world.state, hosts.world.store.now()
                 drill = Drill(state, scenario.statuses(), now, scenario.catalog())
                 list(drill.steps(scenario.hosts))
