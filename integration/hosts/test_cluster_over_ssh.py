@@ -13,6 +13,7 @@ from integration.support import ledger
 from integration.support.host import REPOSITORY, wait_for
 from integration.support.ssh_hosts import (
     BUILDS,
+    COMMAND_SECONDS_MAX,
     FAIL_START,
     STALL_BUILD,
     SshHosts,
@@ -88,14 +89,18 @@ def create_resumes_after_an_interrupt(lab: SshHosts) -> None:
     lab["m2"].path(STALL_BUILD).touch()
     with ThreadPoolExecutor() as pool:
         running = pool.submit(lab.swarmctl, *CREATE)
-        wait_for(
-            "the builds",
-            lambda: running.done() or all(lab[name].path(BUILDS).exists() for name in MANAGERS),
-        )
-        pid = lab.workstation.run("pgrep", "-f", "cluster create").stdout.strip()
-        lab.workstation.run("kill", "-INT", pid)
-        assert "Run the same command again to resume" in output(running.result(), 130)
-    lab["m2"].path(STALL_BUILD).unlink()
+        try:
+            wait_for(
+                "the builds",
+                lambda: running.done() or all(lab[name].path(BUILDS).exists() for name in MANAGERS),
+                seconds=COMMAND_SECONDS_MAX,  # checking and unpacking on three hosts takes up to 25 s of CPU time
+            )
+            assert not running.done(), output(running.result())
+            pid = lab.workstation.run("pgrep", "-f", "cluster create").stdout.strip()
+            lab.workstation.run("kill", "-INT", pid)
+            assert "Run the same command again to resume" in output(running.result(), 130)
+        finally:
+            lab["m2"].path(STALL_BUILD).unlink()  # or the pool would wait for the command
 
     report = output(lab.swarmctl(*CREATE))
 
@@ -252,6 +257,7 @@ def test_a_reboot_of_autolocked_managers_resumes_after_an_interrupt() -> None:
             wait_for(
                 "the first node",
                 lambda: running.done() or set(availabilities().split()) != {"Active"},
+                seconds=COMMAND_SECONDS_MAX,
             )
             pid = lab.workstation.run("pgrep", "-f", "cluster reboot", check=False).stdout.strip()
             lab.workstation.run("kill", "-INT", pid, check=False)

@@ -25,6 +25,7 @@ from integration.support.pretend_host import PretendHost, started
 
 NETWORK = "10.125.0.0/24"
 BIN = REPOSITORY / ".venv/bin"
+COMMAND_SECONDS_MAX = 600
 STALL_BUILD, FAIL_START = "/run/hold-build", "/run/fail-start"
 """Files that cause faults on a host. ``FAIL_START`` applies once."""
 BUILDS = "/run/builds"
@@ -117,7 +118,8 @@ class SshHosts:
     def python(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Runs the Python of these tests on the workstation."""
         environment = ("env", "-i", "HOME=/run/home", "PATH=/usr/bin:/bin")
-        return self.workstation.run(*environment, sys.executable, *words, check=False, seconds=600)
+        command = (*environment, sys.executable, *words)
+        return self.workstation.run(*command, check=False, seconds=COMMAND_SECONDS_MAX)
 
     def take_starts(self) -> list[str]:
         """The hosts on which swarmd was started since the last call, in order."""
