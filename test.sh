@@ -176,7 +176,7 @@ case $what in
         begin_report
         set_up lint unit clusters
         together lint main_jobs # each uses about one core
-        printf '%s\n' "long unit tests, half of the slow ones, and 9 of 10 seeds, slow variants and property examples (tests/support/sampling.py)" \
+        printf '%s\n' "long unit tests, 3 of 4 slow ones, and 9 of 10 seeds, slow variants and property examples (tests/support/sampling.py)" \
             "the integration tests other than the main jobs" >"$report/only-in-all"
         unit --sample
         ;;

@@ -18,6 +18,10 @@ def test_seeds(seed): ...
 
 @pytest.mark.parametrize("row", "ab")
 def test_table(row): ...
+
+def test_third(): ...
+def test_fourth(): ...
+def test_fifth(): ...
 """
 
 
@@ -42,7 +46,7 @@ def test_each_test_runs_in_exactly_one_shard(tmp_path):
         for shard in range(3)
         for test in selected(tmp_path, files, "--shards=3", f"--shard={shard}")
     ]
-    assert len(tests) == len(set(tests)) == len(files) * 13
+    assert len(tests) == len(set(tests)) == len(files) * 16
 
 
 def test_the_script_starts_every_shard_and_fails_with_any(tmp_path):
@@ -56,16 +60,20 @@ def test_the_script_starts_every_shard_and_fails_with_any(tmp_path):
     assert (done.returncode, sorted(started)) == (1, ["0", "1", "2"])
 
 
-def test_a_sample_has_every_second_slow_test_and_whole_tables(tmp_path):
+def test_a_sample_has_every_fourth_slow_test_and_whole_tables(tmp_path):
     assert selected(
         tmp_path, ["tests/simulation/test_slow.py", "tests/stories/test_tables.py"], "--sample"
     ) == [
         "test_slow.py::test_seeds[0]",
         "test_slow.py::test_seeds[10]",
+        "test_slow.py::test_fifth",
         "test_tables.py::test_seeds[0]",
         "test_tables.py::test_seeds[10]",
         "test_tables.py::test_table[a]",
         "test_tables.py::test_table[b]",
+        "test_tables.py::test_third",
+        "test_tables.py::test_fourth",
+        "test_tables.py::test_fifth",
     ]
 
 

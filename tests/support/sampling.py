@@ -1,7 +1,7 @@
 """A pytest plugin for ``--sample``, with which ``./test.sh`` leaves most repetitions of a test to ``./test.sh all``.
 
 A property gets a tenth of its examples (tests/conftest.py). A test with the parameter ``seed``, or one in ``SLOW``,
-runs its first variant and every tenth after it. A file in ``SLOW`` runs every second of its tests. Tests of mutants,
+runs its first variant and every tenth after it. A file in ``SLOW`` runs every fourth of its tests. Tests of mutants,
 and those in ``LONG``, do not run at all.
 """
 
@@ -10,52 +10,34 @@ from collections import defaultdict
 import pytest
 
 STRIDE = 10
+SLOW_STRIDE = 4
 SLOW = (
-    "tests/cli/swarmctl/compose/test_budget.py",
-    "tests/cli/swarmctl/compose/test_check.py",
-    "tests/cli/swarmctl/compose/test_recreated_settings.py",
-    "tests/cli/swarmctl/compose/test_renamed_settings.py",
-    "tests/cli/swarmctl/compose/test_shipped_history.py",
+    "tests/cli/swarmctl/cluster/",
+    "tests/cli/swarmctl/compose/",
     "tests/cli/swarmd/node/test_keys.py",
     "tests/common/test_error_codes.py",
-    "tests/manager/api/test_field_effects.py",
-    "tests/manager/data/backups/test_dumps.py",
-    "tests/manager/data/backups/test_runs.py",
-    "tests/manager/data/clones/",
-    "tests/manager/data/protection/",
-    "tests/manager/data/recovery/",
-    "tests/manager/data/restores/",
-    "tests/manager/data/rewinds/",
-    "tests/manager/data/standbys/",
+    "tests/manager/api/",
+    "tests/manager/data/",
     "tests/manager/orchestrator/test_gaps.py",
     "tests/manager/raft/test_full_disk.py",
     "tests/manager/raft/test_three_members.py",
-    "tests/manager/routes/dns/test_challenges.py",
-    "tests/manager/routes/dns/test_copies_with_records.py",
-    "tests/manager/routes/dns/test_provider.py",
-    "tests/manager/routes/dns/test_record_loop.py",
-    "tests/manager/routes/tls/test_acme_client.py",
-    "tests/manager/routes/tls/test_loop.py",
+    "tests/manager/routes/",
+    "tests/manager/security/",
     "tests/manager/services/stacks/",
-    "tests/manager/status/problems/test_incidents.py",
-    "tests/manager/status/problems/test_outages.py",
-    "tests/manager/status/progress/",
-    "tests/manager/status/test_drill.py",
-    "tests/manager/status/test_survival.py",
-    "tests/manager/status/webhook/test_notifier.py",
-    "tests/manager/store/test_kinds.py",
-    "tests/manager/store/test_replicated_store.py",
-    "tests/manager/volumes/test_cloned_standbys.py",
-    "tests/manager/volumes/test_lossless.py",
-    "tests/manager/volumes/test_readers.py",
+    "tests/manager/status/",
+    "tests/manager/store/",
+    "tests/manager/volumes/",
+    "tests/models/",
     "tests/simulation/",
     "tests/stories/",
-    "tests/worker/api/test_volume_archives.py",
-    "tests/worker/images/sharing/test_between_nodes.py",
-    "tests/worker/volumes/standbys/",
-    "tests/worker/volumes/test_restores.py",
+    "tests/worker/agent/",
+    "tests/worker/api/",
+    "tests/worker/balancer/",
+    "tests/worker/containers/",
+    "tests/worker/images/",
+    "tests/worker/volumes/",
 )
-"""Scenarios whose variants take about 0.1 s or more. Files named ``*_tables.py`` among them run whole."""
+"""Mostly scenarios, which take four fifths of the time. Files named ``*_tables.py`` among them run whole."""
 LONG = (
     "tests/manager/api/test_field_effects.py::test_each_field_changes_what_the_swarm_does[services]",
     "tests/manager/images/test_scale.py::test_the_catalog_of_the_largest_swarm",
@@ -99,7 +81,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Func
         elif is_slow or "seed" in item.fixturenames:
             by_test[item.parent, item.originalname].append(item)
             numbers = slow_tests[item.path]
-            if is_slow and numbers.setdefault(item.originalname, len(numbers)) % 2:
+            if is_slow and numbers.setdefault(item.originalname, len(numbers)) % SLOW_STRIDE:
                 dropped.add(item)
     for variants in by_test.values():
         dropped.update(set(variants) - set(variants[::STRIDE]))
