@@ -5,6 +5,7 @@ import gc
 import itertools
 import os
 import re
+import shutil
 import time
 from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
@@ -27,6 +28,7 @@ GC_THRESHOLD = 10_000
 USER_SETTINGS = re.compile(r"(DOCKER|COMPOSE|SWARM)_.*|(?i:.*_proxy)|SSH_AUTH_SOCK|PYTEST_ADDOPTS")
 """Environment variables that change what swarmctl, swarmd and a test's own pytest do."""
 _directories = itertools.count()
+_directories_of_file: list[Path] = []
 
 for name in list(filter(USER_SETTINGS.fullmatch, os.environ)):
     del os.environ[name]
@@ -63,6 +65,7 @@ def tmp_path(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Replaces pytest's, which lists the directories of all earlier tests to number the next one."""
     path = tmp_path_factory.getbasetemp() / f"test-{next(_directories)}"
     path.mkdir(mode=0o700)
+    _directories_of_file.append(path)
     return path
 
 
@@ -112,6 +115,18 @@ def pytest_runtest_teardown(
         if nextitem is None or nextitem.path != item.path:
             gc.collect()
             gc.freeze()
+            _remove_directories(item.session)
+
+
+def _remove_directories(session: pytest.Session) -> None:
+    """Before they reach the disk: a run writes 2 GB, which a later run would need a minute to delete.
+
+    They stay after a failure. What cannot be removed here is left to pytest.
+    """
+    if not session.testsfailed:
+        for path in _directories_of_file:
+            shutil.rmtree(path, ignore_errors=True)
+    _directories_of_file.clear()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
