@@ -5,7 +5,13 @@ from pathlib import Path
 
 import pytest
 
-SECOND_OF_TWO = (b"tests/models/", b"tests/simulation/twin/", b"tests/stories/")
+SECOND_OF_TWO = (
+    b"tests/manager/data/rewinds/",
+    b"tests/models/",
+    b"tests/simulation/twin/",
+    b"tests/stories/",
+    b"tests/worker/volumes/points/",
+)
 """Evens out two shards, or a core is idle at the end. Adjust it if their summaries differ by minutes."""
 
 
