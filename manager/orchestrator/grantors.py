@@ -48,7 +48,8 @@ def needed_until(
         (
             item.data_at + loss if is_node_lost(state, item.target_id) else math.inf
             for item in standbys
-            if not _takes_quorum_away(state, state.nodes.get(item.target_id))
+            if item.source_id == node.id
+            and not _takes_quorum_away(state, state.nodes.get(item.target_id))
         ),
         default=0.0,
     )

@@ -32,13 +32,13 @@ class Seen:
 def check_leases(hosts):
     """The agents obey any lease, so compare theirs with "When there is no lease" in docs/reference/pairs.md."""
     scenario, standbys = hosts.scenario, hosts.world.state.standbys.values()
-    copied = {volume.name for standby in standbys for volume in standby.volumes}
     for one in scenario.services:
-        can_fail_over = one.is_protected and not copied.isdisjoint(one.mounts)
+        stack = one.name.partition("_")[0]
+        sources = {item.source_id for item in standbys if item.volumes[0].name.startswith(stack)}
+        writes = one.is_protected and any(not mount.endswith(":ro") for mount in one.mounts)
         for task in hosts.running(one.name):
-            needs_lease = STOP_AFTER_LABEL in one.labels or (
-                can_fail_over and scenario.has_quorum_without(task.node_id)
-            )
+            can_fail_over = task.node_id in sources and scenario.has_quorum_without(task.node_id)
+            needs_lease = STOP_AFTER_LABEL in one.labels or (writes and can_fail_over)
             assert bool(enforced_lease(task)) == needs_lease, (one.name, task.node_id, task.lease)
 
 
@@ -97,7 +97,8 @@ def compare(scenario, predicted, seen):
 
 # In seed 91, a writer keeps running on its standby's grants after the only manager is lost.
 # In seed 52004, a writer has no lease, because its node is one of two managers.
-@pytest.mark.parametrize("seed", sorted({*seeds("SWARMD_DRILL_SEEDS", "0:3"), 91, 52004}))
+# In seed 52143, a writer has none, because its stack's only standby copies another node.
+@pytest.mark.parametrize("seed", sorted({*seeds("SWARMD_DRILL_SEEDS", "0:3"), 91, 52004, 52143}))
 async def test_the_answer_of_the_drill_is_what_happens(seed, caplog, record_property):
     scenario, results = Scenario(seed), {}
     for host in scenario.hosts:

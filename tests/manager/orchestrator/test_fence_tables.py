@@ -390,6 +390,7 @@ NEEDS = {
         task(FIRST), standby("shop_a"), reported(data("n1", replace(WEB, service="a"), name="shop_a"), stack="shop"),
         UNCHANGED,
     ),
+    "the only standby copies another node": (task(FIRST), standby(source_id="n3"), SUSPENDED),
     "the standby is down, and recent enough": (task(FIRST), down("n2"), standby(data_at=701), UNCHANGED),
     "it is down and too old": (task(FIRST), down("n2"), standby(data_at=700), SUSPENDED),
     "but another is up": (task(FIRST), down("n2"), standby(data_at=700), standby(id="r", target_id="n3"), UNCHANGED),
