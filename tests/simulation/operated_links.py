@@ -6,7 +6,7 @@ import json
 import random
 
 from tests.simulation.broken_links import REPORTED_AFTER_ROUNDS, Links
-from tests.support.careless_operator import Terminal
+from tests.support.careless_operator import SETTLE_SECONDS_MAX, Terminal
 from tests.support.operator_oracle import Rule
 from tests.support.stack_oracle import DATA, StackOracle
 
@@ -14,12 +14,15 @@ SHARE = 0.3
 """Of the incidents."""
 SYNC_SECONDS = 25
 """A standby gets new rows within this time."""
+AVOIDED_SECONDS = 600
+"""By the manual, a host on which syncs have failed gets no new standby for this long."""
 
 
 class LinkFaults(Terminal):
     def __init__(self, site, seed):
         super().__init__(site, random.Random(f"links {seed}"))
         self._links = Links(site._world, site._hosts.agents)
+        self._avoided_until = 0.0
 
     @contextlib.contextmanager
     def sometimes(self):
@@ -36,12 +39,16 @@ class LinkFaults(Terminal):
         try:
             site.wait(REPORTED_AFTER_ROUNDS + 1)
             self._check_deploy()
-            if standbys and not self._until(lambda: {*self._receivers()} - {self._links.cut_off}):
+            seconds = SETTLE_SECONDS_MAX + max(self._avoided_until - site.now(), 0)
+            if standbys and not self._until(
+                lambda: {*self._receivers()} - {self._links.cut_off}, seconds
+            ):
                 self._stuck(Rule.CUT_OFF, "no healthy host gets new rows")
             site.wait(SYNC_SECONDS)
             yield
             self._oracle.note("--- the links are repaired")
             self._links.repair()
+            self._avoided_until = site.now() + AVOIDED_SECONDS
             site.wait(2)
         finally:
             probes.cancel()

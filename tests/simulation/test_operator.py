@@ -43,7 +43,8 @@ def run(seed, directory):
     return site.oracle
 
 
-@pytest.mark.parametrize("seed", seeds("SWARMD_OPERATOR_SEEDS", "0:3"))
+# In seed 53040, the only host that can take over a failing standby has failed a few minutes earlier.
+@pytest.mark.parametrize("seed", sorted({*seeds("SWARMD_OPERATOR_SEEDS", "0:3"), 53040}))
 def test_a_careless_operator_loses_neither_data_nor_protection(seed, tmp_path, caplog):
     oracle = run(seed, tmp_path)
     if oracle.violations:
