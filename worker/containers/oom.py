@@ -115,8 +115,9 @@ class OomScores:
         limit = victim.config.resources.limits.memory_bytes
         if limit and memory.has_hit_limit(self._group(victim.id)):
             return OomCause(limit_bytes=limit)
-        total, available = self._total_and_available()
+        # Containers first: what the victim frees between the readings would otherwise count as outside.
         used = {container.id: memory.used_bytes(self._group(container.id)) for container in running}
+        total, available = self._total_and_available()
         outside = total - available - sum(used.values())
         for container_id in filter(self._cgroups().oom_kills, used):
             # Nothing was available at the kill, so what is available now comes from the killed processes.

@@ -22,6 +22,7 @@ from worker.containers.record import (
     MountPoint,
     OomCause,
 )
+from worker.kernel.cgroup import memory
 
 MIB = 1 << 20
 VOLUME = MountPoint(type="volume")
@@ -175,6 +176,22 @@ async def test_causes(machine, peak, hit_limit, other, available, cause):
     machine.set_available(available)
     machine.killed.add("1")
     assert await machine.oom.cause(victim) == cause
+
+
+async def test_memory_that_is_freed_during_the_reading_stays_the_victims(machine, monkeypatch):
+    machine.add(container("2"), 300)
+    machine.add(victim := container("1"), 600, peak=700)
+    machine.set_available(100)
+    machine.killed.add("1")
+    read = memory.total_and_available
+
+    def read_and_free(*arguments):
+        result = read(*arguments)
+        machine.add(machine.containers.pop(), 0, peak=700)
+        return result
+
+    monkeypatch.setattr(memory, "total_and_available", read_and_free)
+    assert await machine.oom.cause(victim) == OomCause(name="1")
 
 
 SHOP = OomCause(name="shop_web", service_id="s9", stack="shop")
